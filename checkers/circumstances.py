@@ -51,6 +51,9 @@ class CircumstanceReader:
 
         faults = self._timeline.within(premise)
         earlier_faults = self._timeline.before(last_ns)
+        if anomaly.logged or anomaly.checker == "server ends":  # a crash is not caused by its own restarts
+            faults = [fault for fault in faults if fault.window.fault >= 0]
+            earlier_faults = [fault for fault in earlier_faults if fault.window.fault >= 0]
         circumstances = Circumstances(
             life_cycles=self._life_cycles(anomaly, first_ns, last_ns),
             faults=_distinct(fault.window.kind for fault in reversed(faults)),

@@ -197,7 +197,9 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             continue
         if not excuse.effects:
             return excuse, None
-        for fault in history.faults:
+        # A start by the supervisor explains what a restart does to a server, but never the end of one.
+        is_about_end = SymptomKind.KILLED_CHILD in excuse.kinds
+        for fault in history.faults if is_about_end else history.faults_and_restarts:
             is_hit = any(fault.may_affect(node, effect) for node in symptom.nodes for effect in excuse.effects)
             if excuse.effects == (Effect.RESTARTS,):  # a change of members also restarts other members that crash
                 is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Protocol, cast
@@ -24,16 +24,22 @@ from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.groups import GROUP, AtStores
-from kingslayer.nemesis.measure import FaultLost, log_sizes, states
+from kingslayer.nemesis.measure import FaultLost, NothingToHit, log_sizes, states
 from kingslayer.nemesis.schedule.moments import SUCCESSOR, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
+from kingslayer.nemesis.supervisor import Supervisor
 from kingslayer.nemesis.targets import aim, placed, renamed
 from kingslayer.options.config import Schedule, When
 
 _END_LEASES: Final = frozenset((Effect.PAUSES, Effect.SKEWS_CLOCKS))
 SECOND_MS: Final = 1000
-RESTART_PAUSE_S: Final = 0.5
-"""How often `supervise` looks for dead servers. It also limits the CPU time that a crash loop takes."""
+_MAY_END_SERVERS: Final = frozenset(
+    (
+        *(Effect.RESTARTS, Effect.REPLACES_NODE, Effect.DAMAGES_DATA, Effect.SIGNALS),
+        *(Effect.FAILS_CALLS, Effect.FAILS_DISK, Effect.LIMITS_MEMORY),
+    )
+)
+"""A server that ends under a fault with one of these effects is started by that fault's heal."""
 
 
 @dataclass(slots=True)
@@ -82,6 +88,7 @@ class Nemesis:
 
     Attributes:
         longest_s: the time from injection to heal of the longest fault so far.
+        supervisor: starts the servers that end by themselves, if the run has one.
         has_begun: whether a fault may have had an effect yet.
         log_sizes: each size of a log, named "node/log", that a fault has noted at its start or its heal.
     """
@@ -96,6 +103,7 @@ class Nemesis:
         uses_new_defaults: bool = False,
         has_leases: bool = False,
     ) -> None:
+        self.supervisor: Supervisor | None = None
         self._has_leases = has_leases
         self._uses_new_defaults = uses_new_defaults
         self._survivors: set[str] = set()
@@ -258,6 +266,8 @@ class Nemesis:
         if targets:
             params["nodes"] = targets["nodes"]
         params = self._sparing_reserved(fault_family.given(params), params)
+        if self.supervisor and fault_family.disturbs_servers and GROUP not in params:
+            params = await self._sparing_dead(self.supervisor, params)
 
         nodes = tuple(params.get("nodes", ()))
         fault = fault_family.make(group, params)
@@ -282,6 +292,11 @@ class Nemesis:
                 if fault_family.waits or fault_family.role is Role.WORKER:
                     del self._active[number]
                 raise
+            except NothingToHit as error:
+                if self.supervisor is None:
+                    raise
+                del self._active[number]  # its target has ended just now, and the checkers judge that
+                raise Definite(error.message) from None
             # Keep what the fault has chosen at run time, such as a failpoint, for `followed`.
             decided = {name: details[name] for name in fault_family.decides if name in details}
             self._decided[number] = defaults | decided
@@ -329,30 +344,35 @@ class Nemesis:
         self.log_sizes += sizes["logs"].items()
         return {"without_store": holders} | sizes
 
-    async def supervise(self, is_over: Callable[[], bool]) -> None:
-        """From the first fault on, start each server that exits, as its supervisor would. Checkers judge the exit."""
-        while not is_over():
-            # A heal starts servers itself. One that we started beside it might meet the fault, and have no excuse.
-            if self.has_begun and not any(active.is_healing for active in self._active.values()):
-                await self._restart_late_deaths()
-            await asyncio.sleep(RESTART_PAUSE_S)
+    def is_in_charge_of(self, name: str) -> bool:
+        """Return whether an active fault decides when a node's server runs, so that its supervisor must not."""
+        for active in self._active.values():
+            # A heal starts servers itself. One that was started beside it might meet the fault, and have no excuse.
+            if active.is_healing:
+                return True
+            # A replica that exits without its database would only exit again.
+            waits_for_heal = Effect.LOSES_SERVICE in active.effects and not self._has_leases
+            is_hit = active.family.cluster_wide or name in active.nodes
+            may_end_it = is_hit and not active.hits_store and not _MAY_END_SERVERS.isdisjoint(active.effects)
+            if waits_for_heal or may_end_it:
+                return True
+        return False
 
     async def _restart_late_deaths(self) -> None:
-        """Start the servers that outlived a fault's heal and died later, because the next fault needs them running."""
-        if self._has_leases:
-            self._survivors.update(self._nodes.nodes)
-        if not self._survivors:
+        """Without a supervisor, start the servers that outlived a fault's heal and died later."""
+        if self.supervisor or not self._survivors:
             return
-
         for name, state in (await states(self._nodes.nodes, sorted(self._survivors))).items():
-            may_be_meant_to_be_dead = any(
-                Effect.RESTARTS in active.effects and (active.family.cluster_wide or name in active.nodes)
-                for active in self._active.values()
-                if not active.hits_store
-            )
-            if state == "dead" and name in self._survivors and not may_be_meant_to_be_dead:
+            if state == "dead" and name in self._survivors and not self.is_in_charge_of(name):
                 self._survivors.remove(name)
                 await self._nodes.restart(name)
+
+    async def _sparing_dead(self, supervisor: Supervisor, params: dict[str, Any]) -> dict[str, Any]:
+        """Start a fault's dead targets. Leave out those that are in a crash loop, so that it still hits the others."""
+        targets = [name for name in params.get("nodes", ()) if name in self._nodes.nodes]
+        dead = await supervisor.revive(targets or self._nodes.nodes)
+        alive = [name for name in targets if name not in dead]
+        return params | {"nodes": alive} if dead and alive else params
 
     def _sparing_reserved(self, fault_family: Family, params: dict[str, Any]) -> dict[str, Any]:
         """Return a fault's parameters without the targets that another fault has reserved.

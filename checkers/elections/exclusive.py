@@ -116,7 +116,8 @@ class ExclusiveLeader:
         Here a reign spans any silence, unless a fault stopped the node. The node may have stepped down in that silence,
         so these overlaps only raise a doubt.
         """
-        stops = [fault for fault in history.faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
+        faults = history.faults_and_restarts
+        stops = [fault for fault in faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
 
         def kept_running(earlier: Status, later: Status) -> bool:
             return not any(_hits(fault, [later.node], earlier.begin_ns, later.end_ns) for fault in stops)

@@ -35,7 +35,7 @@ from kingslayer.history.onset import onset
 from kingslayer.history.op import AWAIT
 from kingslayer.history.scripts import Lines, played_scripts
 from kingslayer.nemesis.schedule.moments import LOG_LINE
-from kingslayer.options.config import RunConfig
+from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.registry import every
@@ -160,6 +160,8 @@ class Repetition:
     def begin_run(self) -> RunConfig:
         """Return the configuration of the next run. A deterministic run would tell nothing new with the same seed."""
         config = self.config
+        if self.case.bug.cause and config.subject == CLUSTER and not is_simulated(config):
+            config = replace(config, own_crash=self.case.bug.cause)
         if config.exact or is_simulated(config):
             used = {run.seed for run in self.running} | {outcome.config.seed for outcome in self.outcomes}
             config = replace(config, seed=next(seed for seed in itertools.count(config.seed) if seed not in used))

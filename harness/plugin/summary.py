@@ -146,8 +146,10 @@ class SessionSummary:
             record = replace(self._record, stopped=self._why_stopped, is_whole=self._is_whole(), cut=self._cut_count())
             # Skipped tests alone would let a session pass that has left a promise of the system untested.
             # A promise is "evaded" if the whole suite ran, and the server never let the situation arise that tests it.
-            if session.exitstatus == pytest.ExitCode.OK and Overview([self._save_record(record)]).evaded():
-                session.exitstatus = pytest.ExitCode.TESTS_FAILED
+            if session.exitstatus == pytest.ExitCode.OK:
+                overview = Overview([self._save_record(record)])
+                if overview.evaded() or overview.results.hindered:
+                    session.exitstatus = pytest.ExitCode.TESTS_FAILED
             self._overview = self._write_page(replace(record, exit_code=int(session.exitstatus)))
             if github.is_active():
                 self._report_to_github(self._overview)

@@ -75,6 +75,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "note": [finding.resemblance for finding in results.new if finding.resemblance],
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
+        "not tested": results.hindered,
         "excused": [results.excused] if results.excused else [],
         "known, but absent": [
             f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.merely_absent
@@ -223,6 +224,7 @@ def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> Resu
         evidence=f"{amount(len(results.known), 'known bug') if results.known else 'No known bug'} appeared",
         remarks=[
             *unfinished,
+            *results.hindered,
             *listed({"Not judged": results.unjudged, _TOO_FEW.capitalize(): results.untested}, CHAT_ITEMS_MAX),
         ],
     )

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from kingslayer.harness.batch import campaign
+from kingslayer.harness.batch.hindrance import hindered
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.results.omissions import excused
 from kingslayer.harness.batch.sessions.record import Replayed
@@ -115,6 +116,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         new, known: the bugs that neither an open case nor `known_file` excuses, and the others.
         absent: the known bugs that did not appear, although some runs could have shown them.
         untested: the combinations that never ran, had a checker crash, or had mostly runs that could not be judged.
+        hindered: a sentence for each system in whose runs known bugs have stopped most of the planned faults.
         unjudged: for each cause that kept runs from being judged, their number and the reason of the first one.
         excused: the checks whose symptoms a fault excused, with their counts.
         replayed: the results of the regression cases, except the open ones whose bugs appeared.
@@ -134,6 +136,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     rows: list[campaign.Row]
     replayed: list[Replayed] = []
     tried: list[Tried] = []
+    hindered: list[str] = []
 
     @property
     def fixed(self) -> list[FoundBug]:
@@ -157,7 +160,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
             return BatchStatus.FAILED
         if not self.is_finished:
             return BatchStatus.UNFINISHED
-        if self.untested:
+        if self.untested or self.hindered:
             return BatchStatus.UNTESTED
         # This comes last, because each of the reasons above also changes pytest's exit code.
         return BatchStatus.FAILED if has_failed_exit else BatchStatus.PASSED
@@ -219,6 +222,7 @@ def results_of(
         rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
         replayed=_unrefuted(replayed, appeared),
         tried=list(tried),
+        hindered=hindered(outcomes, sightings),
     )
 
 

@@ -125,6 +125,7 @@ def _finding_lines(overview: Overview) -> list[str]:
     by_category = {
         "found": [finding.line() for finding in results.new],
         "failed": [f"{amount(len(tests), 'test')}: {cause}" for cause, tests in overview.failures.items()],
+        "not tested": results.hindered,
         "known": [finding.line() for finding in results.known],
         "known, but absent": [finding.line() for finding in results.merely_absent],
         "note": [*(finding.resemblance for finding in results.new if finding.resemblance), *overview.remarks()],

@@ -27,6 +27,7 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
     promises_failover,
 )
 from kingslayer.harness.subjects.cluster.driving.steering import RequestSteering
+from kingslayer.harness.subjects.cluster.driving.supervision import supervisor_of
 from kingslayer.harness.subjects.cluster.evidence import (
     aftermath,
     antithesis,
@@ -193,12 +194,27 @@ class ClusterSubject(WorkloadSubject):
         jobs += [self._poll_status(name, run.recorder) for name in cluster.names if cluster.has_status]
         if cluster.info.work_lines:
             jobs += [work.follow(cluster, name, log, run.recorder) for name, log in cluster.log_ends]
-        if self.faults and cluster.topology.is_orchestrator:
-            jobs.append(self.faults.supervise(lambda: self._have_clients_stopped))
+        jobs += self._supervise(run)
         # These jobs end the run with an error if a machine, a shared service or a client process is lost.
         jobs += [node.lost() for node in cluster.nodes.values()]
         jobs += [node_checks.watch_service(cluster, name) for name in cluster.services]
         return jobs + [process.lost() for process in cluster.clients.values()]
+
+    def _supervise(self, run: Run) -> list[Job]:
+        """Return the jobs that start a server again when it has ended, so that the faults can go on."""
+        if self.faults is None:
+            return []
+        end_faults = self.shared.source.gates.abandon
+        supervisor = supervisor_of(self._cluster, self.faults, run.recorder, self.config.own_crash or "", end_faults)
+        if supervisor is None:
+            return []
+        self.faults.supervisor = supervisor
+
+        def is_over() -> bool:
+            # The last phase starts dead servers itself. But one may notice the loss of its store only after that.
+            return self._have_clients_stopped and not self._cluster.services
+
+        return [supervisor.watch(name, is_over) for name in self._cluster.names]
 
     async def _poll_status(self, name: str, recorder: Recorder) -> None:
         """Poll and record a node's status, and pass it to the faults that wait for an event such as an election."""

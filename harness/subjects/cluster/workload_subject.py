@@ -54,6 +54,7 @@ from kingslayer.harness.subjects.cluster.evidence.probes import RecoveryProbe
 from kingslayer.harness.subjects.cluster.fault_source import FaultSource, Setting
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.judging.promised import promises_of
+from kingslayer.harness.subjects.cluster.judging.stopped_faults import stopped_faults
 from kingslayer.harness.subjects.cluster.planning import Plan
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
@@ -431,6 +432,7 @@ class WorkloadSubject(Subject):
         if summary.verdict != "invalid":
             return summary
 
+        summary = replace(summary, stopped_faults=stopped_faults(record.schedule, history) or msgspec.UNSET)
         hints = []
         if self._other_workloads:
             hint = f"these workloads shared the cluster and its faults: {', '.join(self._other_workloads)}"

@@ -24,7 +24,7 @@ from kingslayer.compat.events import upgraded_events
 from kingslayer.history.columns import FAIL, INFO, NEVER, OK, Columns, pair
 from kingslayer.history.effects import HOLDING_THREADS, Effect, effects_by_name, is_ruled_out
 from kingslayer.history.lines import LazyEvents, decoded, is_complete, scanned, without_collections
-from kingslayer.history.op import AWAIT, HEAL, INITIAL, INJECT, NEMESIS, EventType, Op
+from kingslayer.history.op import AWAIT, ENDED, HEAL, INITIAL, INJECT, NEMESIS, RESTARTED, EventType, Op
 from kingslayer.history.verdict import FaultOutcome, OpCounts
 from kingslayer.text.time_format import TimeUnit
 
@@ -413,6 +413,15 @@ class History:
         return tuple(_fault_windows([op for op in self.non_client_events if op.process == NEMESIS], self.source))
 
     @cached_property
+    def faults_and_restarts(self) -> tuple[FaultWindow, ...]:
+        """The faults, and a kill for each server that ended by itself and was started by its supervisor.
+
+        Such a server has lost its memory as after a kill, so checkers must allow for that. It is no evidence.
+        """
+        windows = [*self.faults, *_restart_windows(self.non_client_events)]
+        return tuple(sorted(windows, key=lambda window: window.inject_ns))
+
+    @cached_property
     def missed(self) -> tuple[Missed, ...]:
         """The planned faults that were not injected."""
         return tuple(
@@ -483,6 +492,29 @@ def _in_order(events: Sequence[Op], path: Path) -> Sequence[Op]:
             f"{path}: an index or a time does not fit into 64 bits", "make the indexes and the times start at 0"
         )
     return events
+
+
+def _restart_windows(events: Sequence[Op]) -> Iterator[FaultWindow]:
+    """Yield a window from the end of a server to each start by its supervisor. Their numbers are negative."""
+    ends = [op for op in events if (op.f, op.type) == (ENDED, "ok") and isinstance(op.value, dict)]
+    effects = frozenset((Effect.RESTARTS, Effect.KILLS))
+    for number, start in enumerate((op for op in events if op.f == RESTARTED), 1):
+        ends_ns = [op.value.get("time_ns", 0) for op in ends if op.node == start.node]
+        # The window begins after the end, so that it is never taken for the cause of that end.
+        down_ns = max((time_ns + 1 for time_ns in ends_ns if time_ns < start.time), default=start.time)
+        yield FaultWindow(
+            fault=-number,
+            kind="kill",
+            params={"nodes": [start.node]},
+            inject_ns=down_ns,
+            active_ns=down_ns,
+            heal_ns=start.time,
+            end_ns=start.time,
+            verified=True,
+            gone=True,
+            effects=effects,
+            healed={"is_unfelt": True},
+        )
 
 
 def _fault_windows(events: Iterable[Op], source: str) -> Iterator[FaultWindow]:

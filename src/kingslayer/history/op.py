@@ -95,6 +95,9 @@ ELECTED = "elected"
 WORK = "work"
 """`f` of the events with a line of a node's log that matched `work_lines`. Their process is `work:<node>`."""
 
+RESTARTED = "restarted"
+"""`f` of the events that say that the supervisor has started a node's server. Their process is `restarted:<node>`."""
+
 INSTALLED = "installed"
 """`f` of the events that count the new lines of a node's log which seem to report an installed snapshot. They never
 prove an anomaly. Their process is `installed:<node>`."""
@@ -180,7 +183,7 @@ FINAL_READ = "final-read"
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
 _OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT, SCRIPT, TTL_LIMIT}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
-_OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED, STRUCK, WORK}
+_OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED, STRUCK, WORK, RESTARTED}
 
 
 def is_no_client(process: str, f: str) -> bool:

@@ -59,7 +59,8 @@ class Timeline:
 
     def __init__(self, history: History) -> None:
         node_count = _node_count(history)
-        self.faults = [_timed(window, node_count) for window in history.faults if _may_have_struck(window)]
+        windows = filter(_may_have_struck, history.faults_and_restarts)
+        self.faults = [_timed(window, node_count) for window in windows]
 
     def before(self, time_ns: int) -> list[TimedFault]:
         """Return the faults that had begun by a time."""

@@ -281,6 +281,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         sites: by site that the servers have reached, how many faults struck there; only if the run traced them.
         is_rider: present if another run on the same cluster injected the faults. Totals count them only there.
         repeated_by: present if a test directed the run: the command that repeats that test.
+        stopped_faults: present if planned faults were not injected because a server was dead, or nothing was served.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]
@@ -311,6 +312,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     sites: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
     is_rider: bool | msgspec.UnsetType = msgspec.UNSET
     repeated_by: str | msgspec.UnsetType = msgspec.UNSET
+    stopped_faults: int | msgspec.UnsetType = msgspec.UNSET
 
     @classmethod
     def of_problem(cls, problem: Problem, seed: int | None = None) -> Summary:

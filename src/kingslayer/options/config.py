@@ -43,6 +43,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
         first_pass_s: the time limit from which the faults were planned, if the run went on to repeat its partitions.
         has_open_view: kingslayer has chosen Docker, and shows the server the user's files, without which it does not
             boot. No option asks for that, so commands and cases leave the backend to be chosen again.
+        own_crash: the cause of the crash that a replay or a case is about. No fault begins after that crash.
     """
 
     system: str
@@ -225,6 +226,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     trial_facets: tuple[str, ...] = ()
     has_open_view: bool | msgspec.UnsetType = msgspec.UNSET
     first_pass_s: float | msgspec.UnsetType = msgspec.UNSET
+    own_crash: str | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Reject negative or infinite times and rates, and split `nemesis` if it is a comma-separated string.

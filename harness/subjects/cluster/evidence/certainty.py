@@ -91,15 +91,17 @@ class Certainty:
             await asyncio.wait([proving])  # it may have a child process to end
 
     async def watch(self, after_s: float, share_left: Callable[[], float], end_faults: Callable[[], None]) -> None:
-        """Call `end_faults` once there is a proof. Look at `after_s`, and whenever the run's length has doubled.
+        """Call `end_faults` once there is a proof of more than a crash.
 
+        It looks at `after_s`, and whenever the run's length has doubled.
         A check costs seconds of CPU time, so there is none if the share of the faults that is left will soon be over.
         """
         await asyncio.sleep(after_s)
         while share_left() and not self.has_ended_wait:
             run_length_s = self._run.recorder.now_ns() / SECOND_NS
             may_save_time = run_length_s * share_left() >= LONG_S * (1 - share_left())
-            if may_save_time and (proof := await self._look()):
+            proof = await self._look() if may_save_time else None
+            if proof and not proof.is_crash:  # the server starts again, and a quieter bug may follow
                 self._run.observer.phase(f"the verdict is certain, so no further fault begins: {proof.sentence}")
                 self._withhold_valid("its remaining faults", 0)
                 end_faults()
