@@ -6,7 +6,9 @@ A pytest session with a budget, a night, a campaign and a hunt each have one.
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from typing import Final
@@ -21,6 +23,8 @@ from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.repeats import CASE_S, Repetition
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.batch.unshrunk import CASES, Tried, groups
+from kingslayer.harness.batch.whole_cases import is_case_of, write_unshrunk
+from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug
 from kingslayer.harness.findings.tickets import store_tickets
@@ -28,13 +32,14 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.settings_files import read_json
 from kingslayer.text.quoting import command_line
 
-SHRINK_SHARE: Final = 0.25
-SHRINK_SHARE_MAX: Final = 0.5
+SHRINK_SHARE: Final = 0.1
+"""The share of its time that a batch reserves for shrinking, once it has a new bug."""
+CASES_SHARE: Final = 0.25
+"""The largest share that it reserves for regression cases."""
 SHRINK_S_MAX: Final = 600.0
-"""The maximum time for shrinking one group of findings.
-
-Below this cap, a batch reserves SHRINK_SHARE of its time for each group, and at most SHRINK_SHARE_MAX for all.
-"""
+"""The maximum time for shrinking one bug."""
+RUNS_MIN: Final = 4
+"""A bug gets the time of this many runs before the next one gets any. With fewer, nothing would be shrunk."""
 FIRST_S_MIN: Final = 5.0
 """The least time in which shrinking the first bug is worth a try."""
 LATER_S_MIN: Final = 1.0
@@ -78,8 +83,8 @@ class Batch:
         self.known = known
         self.executor = executor
         self.log = log
-        self.share_s = min(SHRINK_S_MAX, SHRINK_SHARE * seconds)
         self.cases_s = 0.0
+        self.cases_s_max = min(SHRINK_S_MAX, CASES_SHARE * seconds)
         self.repetitions: list[Repetition] = []
         self._knows_published = knows_published
         self._owes_case = owes_case
@@ -102,7 +107,19 @@ class Batch:
         seen = outcome.sightings(self.known, with_published=self._knows_published)
         store_tickets(seen)
         self.sightings += seen
+        self._write_cases(seen)
         return seen
+
+    def _write_cases(self, seen: Sequence[BugSighting]) -> None:
+        """Give each new bug the case of its whole run at once. Shrinking replaces it, if there is time for that."""
+        folder = self.journal.folder / CASES
+        for group in groups(seen):
+            # The run of an experiment has no case, and a full disk must not end the search.
+            with suppress(HarnessError, OSError):
+                written = map(cases.read_case, cases.case_files([folder]))
+                if not any(is_case_of(case, group.example) for case in written):
+                    path = write_unshrunk(group, len(self.journal.outcomes), folder)
+                    self.log(f"new bug: {group.bug}; its case is {os.path.relpath(path)}")
 
     def notice_case(self, repetition: Repetition) -> None:
         """Add the anomalies of a regression case."""
@@ -111,7 +128,7 @@ class Batch:
         self.sightings += repetition.sightings
 
     def _unshrunk(self) -> list[SightedBug]:
-        """Return the new bugs that no shrunk case reproduces, the most frequent first."""
+        """Return the new bugs that no shrunk case reproduces. Rare ones come first: a frequent one will be back."""
         sightings = self.sightings
         for repetition in self.repetitions:
             case = repetition.case
@@ -126,11 +143,11 @@ class Batch:
             of_system = [seen for seen in sightings if seen.config.system == system]
             other_stores = {seen.summary.store for seen in sightings} - {seen.summary.store for seen in of_system}
             bugs += groups(of_system, [result for result in self.tried if result.store not in other_stores])
-        return bugs
+        return sorted(bugs, key=lambda bug: len(bug.runs))
 
     def reserve_for_cases(self, count: int) -> None:
         """Keep a share of the budget for so many regression cases."""
-        self.cases_s = min(self.share_s, CASE_S * count)
+        self.cases_s = min(self.cases_s_max, CASE_S * count)
 
     def left_s(self) -> float:
         """Return what is left of the budget."""
@@ -146,20 +163,24 @@ class Batch:
 
     def shrinking_s(self) -> float:
         """Return the time that is reserved for shrinking the bugs so far."""
-        if not self._owes_case and self.share_s < self._shrink_s_min():
+        if not self._owes_case and SHRINK_SHARE * self.seconds < self._shrink_s_min():
             return 0.0
         # The bugs are counted again only after new sightings.
         if self._counted_sightings != len(self.sightings):
             self._counted_sightings = len(self.sightings)
             self._bug_count = len(self._unshrunk())
-        return min(SHRINK_SHARE_MAX * self.seconds, self.share_s * self._bug_count)
+        return min(SHRINK_SHARE * self.seconds, SHRINK_S_MAX * self._bug_count)
 
-    def is_search_over(self, run_s: float = 0.0) -> bool:
-        """Return whether another run of this length would cut into the reserved time."""
+    def search_left_s(self) -> float:
+        """Return what is left of the budget besides the time that is reserved."""
+        return self.left_s() - self.shrinking_s() - self.cases_s
+
+    def is_search_over(self, run_s: float = 0.0, *, may_use_reserve: bool = False) -> bool:
+        """Return whether another run of this length would cut into the reserved time, or else exceed the budget."""
         if self.seconds == math.inf:
             return False
         has_begun_shrinking = bool(self.tried)
-        return has_begun_shrinking or self.left_s() <= self.shrinking_s() + self.cases_s + run_s
+        return has_begun_shrinking or (self.left_s() if may_use_reserve else self.search_left_s()) <= run_s
 
     def shrink(self, to: Path | None = None) -> bool:
         """Shrink each new bug to a case while time remains. Return False if interrupted.
@@ -178,8 +199,8 @@ class Batch:
                 break
 
             fair_share_s = left_s / len(bugs)
-            reserved_s = min(left_s, self.share_s)
-            seconds = min(SHRINK_S_MAX, max(fair_share_s, reserved_s, least_s))
+            useful_s = min(left_s, RUNS_MIN * self.run_s())
+            seconds = min(SHRINK_S_MAX, max(fair_share_s, useful_s, least_s))
             result = _shrink_group(bugs[0], seconds, to or self.journal.folder / CASES, self.executor, self.log)
             if result is None:
                 return False

@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch.batch import SHRINK_SHARE, Batch
+from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.outcome import Outcome
@@ -30,6 +31,9 @@ from kingslayer.harness.findings.checkout import on_build
 from kingslayer.harness.findings.known import shared_with_runs
 from kingslayer.harness.subjects.kinds import is_simulated, kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
+
+OVERTIME: Final = 1.25
+"""A search that ends before its budget may take this many times as long with its shrinking."""
 
 
 @dataclass(kw_only=True)
@@ -136,7 +140,7 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
                 return False
 
     if has_ended_early:  # a user who asks for a few runs does not expect long shrinking
-        batch.seconds = min(batch.seconds, (1 + SHRINK_SHARE) * journal.elapsed_s)
+        batch.seconds = min(batch.seconds, OVERTIME * journal.elapsed_s)
     return batch.shrink(plan.to)
 
 

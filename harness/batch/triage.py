@@ -19,11 +19,12 @@ from kingslayer.harness.batch.results.formats import JSON
 from kingslayer.harness.batch.results.results import FoundBug, Results, sort_findings
 from kingslayer.harness.batch.sessions import record as sessions
 from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.shrink.failure import read_record, unshrunk
+from kingslayer.harness.batch.shrink.failure import read_record
 from kingslayer.harness.batch.shrink.run import shrink_script
 from kingslayer.harness.batch.unshrunk import CASES
+from kingslayer.harness.batch.whole_cases import is_case_of, write_unshrunk
 from kingslayer.harness.findings import cases
-from kingslayer.harness.findings.cases import Found, RegressionCase
+from kingslayer.harness.findings.cases import RegressionCase
 from kingslayer.harness.findings.known import Known, read_known
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped, sightings_of
 from kingslayer.harness.run import stored_paths
@@ -155,17 +156,7 @@ def _closed_cases_of(finding: FoundBug, to: Path) -> list[RegressionCase]:
     """Return the cases in a folder that fail because of a bug. Each needs its own line `known`."""
     sightings = _unexcused(finding, ())
     closed = [case for case in map(cases.read_case, cases.case_files([to])) if not case.known]
-    return [case for case in closed if any(_is_case_of(case, sighting) for sighting in sightings)]
-
-
-def _is_case_of(case: RegressionCase, sighting: BugSighting) -> bool:
-    """Return whether a sighting is the bug of a case. A case without promises matches only its own runs.
-
-    Such a case was written by hand, and may stand for any anomaly.
-    """
-    is_own_run = Path(sighting.config.schedule).name == case.path.name
-    is_about_system = bool(case.bug.promises) and case.as_known().is_about(sighting.config)
-    return (is_own_run or is_about_system) and case.bug.explains(sighting.traits)
+    return [case for case in closed if any(is_case_of(case, sighting) for sighting in sightings)]
 
 
 def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None]) -> Iterator[Path]:
@@ -185,7 +176,7 @@ def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None])
             continue
 
         # The unshrunk case is written first, so that an interrupted search loses nothing. The shrunk case replaces it.
-        path = _write_unshrunk(group, finding.runs, to, ticket)
+        path = write_unshrunk(group, finding.runs, to, ticket)
         _shrink_script(group, to, log)
         yield path
 
@@ -200,7 +191,7 @@ def _adopt(shrunk: Path, group: SightedBug, to: Path) -> Path | None:
 
     path = cases.unused_path(to, read_record(Path(group.example.summary.store or "")).name, case.bug)
     case = case._replace(path=path.resolve())
-    if case.known or not all(_is_case_of(case, sighting) for sighting in group.sightings):
+    if case.known or not all(is_case_of(case, sighting) for sighting in group.sightings):
         return None
     return RunFolder(to).write(path.name, data)
 
@@ -219,22 +210,6 @@ def _shrink_script(group: SightedBug, to: Path, log: Callable[[str], None]) -> N
         raise
     except HarnessError as error:  # the run may come from another machine
         log(f"the bug cannot be shrunk here: {error.message}")
-
-
-def _write_unshrunk(group: SightedBug, runs: int, to: Path, ticket: str) -> Path:
-    """Write an open case that repeats the whole run of a bug's example, and return its path."""
-    example = group.example
-    folder = Path(example.summary.store or "")
-    record = read_record(folder)
-    hits = len(group.runs)
-
-    found = Found(commit=record.commit)
-    if hits > 1:  # one hit tells nothing about a rate
-        found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
-
-    run = unshrunk(folder)
-    case = RegressionCase(cases.unused_path(to, record.name, group.bug), group.bug, run.config, found, ticket)
-    return cases.write_case(case, run.schedule(), [f"{record.name}: {group.bug}.", f"Seen: {example.anomaly.summary}"])
 
 
 def _sightings_in(folder: Path, known: Sequence[Known]) -> list[BugSighting]:

@@ -80,9 +80,10 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
 
     from kingslayer.harness.batch import journal
     from kingslayer.harness.batch.hunt import run
-    from kingslayer.harness.batch.hunt.chooser import NONE, Hunt
+    from kingslayer.harness.batch.hunt.plan import Hunt
     from kingslayer.harness.batch.place import ExecutorConfig
     from kingslayer.harness.batch.results import formats
+    from kingslayer.harness.batch.suite.swarm_runs import NONE
     from kingslayer.harness.subjects.cluster.configure import read_options
     from kingslayer.harness.subjects.cluster.registry import default_system
 

@@ -1,13 +1,14 @@
 """Spends the rest of a session's budget on further runs.
 
-A *further* run repeats a test of the suite with a higher seed: the session's seed plus an offset.
+A *further* run repeats a test of the suite with a higher seed: the session's seed plus an offset. A third of the time
+after the short suite goes to swarm runs. They come first, because the rest of the suite may fill a short night.
 """
 
 from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final
 
 import pytest
@@ -15,6 +16,7 @@ import pytest
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.batch.least_evidence import FurtherRun, LeastEvidence
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.suite.entry import SWARM
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.batch.suite.selection import priority
 from kingslayer.harness.plugin.collection import shares_cluster
@@ -26,11 +28,13 @@ from kingslayer.harness.plugin.shipped import AlreadyValid
 from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
 from kingslayer.harness.plugin.text import RunProperties, runs_of
+from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import scenarios
 
 DRAWN: Final = tuple(name for name in scenarios.FILES if scenarios.shipped(name).facts.conditions)
 """The scenarios whose further runs go on to pairs of conditions that have not met."""
+SWARM_SHARE: Final = 1 / 3
 
 
 def _summaries(properties: Iterable[tuple[str, object]]) -> list[Summary]:
@@ -47,8 +51,15 @@ def _turn(item: pytest.Item) -> tuple[bool, bool, float]:
     return item.stash.get(IS_EXTRA, False), isinstance(item, CaseTest), _priority(item)
 
 
+def _as_item(test: Callable[..., None], sibling: pytest.Item) -> pytest.Item:
+    item = pytest.Function.from_parent(sibling.parent, name=test.__name__, callobj=test)
+    if sibling.config.pluginmanager.has_plugin("timeout"):  # the budget limits this test
+        item.add_marker(pytest.mark.timeout(0))
+    return item
+
+
 class FurtherSeeds:
-    """The pytest plugin that adds `test_further_seeds` to a session with a budget."""
+    """The pytest plugin that adds `test_swarm_runs` and `test_further_seeds` to a session with a budget."""
 
     def __init__(self, cluster: ClusterSession, pacing: Pacing) -> None:
         self._cluster = cluster
@@ -64,14 +75,29 @@ class FurtherSeeds:
             if batch := session.config.stash.get(BATCH, None):
                 batch.reserve_for_cases(sum(isinstance(item, CaseTest) for item in session.items))
 
-            def test_further_seeds(request: pytest.FixtureRequest, run_workload: object) -> None:
-                self._try_further_seeds(request, sorted(cases, key=_priority))
+            swarms = [case for case in cases if entry_of(case).scenario == SWARM]
+            others = sorted((case for case in cases if case not in swarms), key=_priority)
 
-            name = test_further_seeds.__name__
-            parent = cases[0].parent
-            session.items.append(pytest.Function.from_parent(parent, name=name, callobj=test_further_seeds))
-            if session.config.pluginmanager.has_plugin("timeout"):  # the budget limits this test
-                session.items[-1].add_marker(pytest.mark.timeout(0))
+            def test_swarm_runs(request: pytest.FixtureRequest, run_workload: object) -> None:
+                self._try_further_seeds(request, swarms, self._end_of_swarm_runs(swarms))
+
+            def test_further_seeds(request: pytest.FixtureRequest, run_workload: object) -> None:
+                self._try_further_seeds(request, others or swarms, lambda: False)
+
+            if swarms and others:
+                short_count = sum(_turn(item)[:2] == (False, False) for item in session.items)
+                session.items.insert(short_count, _as_item(test_swarm_runs, cases[0]))
+            session.items.append(_as_item(test_further_seeds, cases[0]))
+
+    def _end_of_swarm_runs(self, swarms: Sequence[pytest.Item]) -> Callable[[], bool]:
+        """Return a function that says whether the swarm runs have had their share of the time that is left now."""
+        ids = {entry_of(case).id for case in swarms}
+        has_gone_on = any(run.seed_offset and run.test not in ids for run in self._pacing.journal.earlier)
+        left_s = self._pacing.search_left_s()
+        # On average, half of the last run lies beyond the time at which no further one begins.
+        last_run_s = self._cluster.plan.run_of(entry_of(swarms[0]), seed_offset=1).config.time_limit_s
+        overrun_s = 0.0 if is_virtual(self._cluster.config) else min(last_run_s / 2, SWARM_SHARE * left_s / 2)
+        return lambda: has_gone_on or self._pacing.search_left_s() <= (1 - SWARM_SHARE) * left_s + overrun_s
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -82,14 +108,16 @@ class FurtherSeeds:
             self._failed_draws = {}
         return report
 
-    def _try_further_seeds(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:
+    def _try_further_seeds(
+        self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], is_over: Callable[[], bool]
+    ) -> None:
         """Repeat the cases with successive seeds until the time budget is used up, then raise the worst failure."""
         __tracebackhide__ = True
         cases = [case for case in cases if not case.get_closest_marker("skip")]
         failures: list[BaseException] = []
         try:
             failures_max = request.config.option.maxfail or None
-            for failure in itertools.islice(self._failures_of_further_seeds(request, cases), failures_max):
+            for failure in itertools.islice(self._failures_of_further_seeds(request, cases, is_over), failures_max):
                 failures.append(failure)  # one by one, so that Ctrl-C loses none
         except KeyboardInterrupt:
             request.session.shouldstop = "stopped by a signal"
@@ -102,7 +130,7 @@ class FurtherSeeds:
             pytest.skip("no further seed gave a valid run")
 
     def _failures_of_further_seeds(
-        self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]
+        self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item], is_over: Callable[[], bool]
     ) -> Iterator[BaseException]:
         """Do further runs, and yield the failures. Begin no more once the latest run of each case is an error."""
         item = request.node
@@ -117,7 +145,7 @@ class FurtherSeeds:
         tests_without_error = set(cases_by_id)
 
         def chosen() -> Iterator[FurtherRun]:
-            while tests_without_error and not (self._pacing.is_late() or request.session.shouldstop):
+            while tests_without_error and not (is_over() or self._pacing.is_late() or request.session.shouldstop):
                 yield chooser.choose()
 
         def plan(run: FurtherRun) -> PlannedRun:

@@ -19,7 +19,7 @@ from kingslayer.harness.batch.suite.plan import long_runs_early
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import is_overridden, reports_results, shares_cluster, start_cluster
-from kingslayer.harness.plugin.items import entry_of, is_case
+from kingslayer.harness.plugin.items import IS_EXTRA, entry_of, is_case
 from kingslayer.harness.plugin.nightly import Nightly
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.session import ClusterSession
@@ -68,6 +68,10 @@ def _has_time_limit(case: pytest.Item) -> bool:
     return case.config.pluginmanager.has_plugin("timeout") and (mark is None or mark.args != (0,))
 
 
+def _is_of_short_suite(item: pytest.Item) -> bool:
+    return is_case(item) and not item.stash.get(IS_EXTRA, False)
+
+
 class Pacing:
     """The pytest plugin that schedules the built-in suite according to `--cluster-jobs` and `--cluster-budget`.
 
@@ -95,6 +99,7 @@ class Pacing:
         self._batch: Batch | None = None
         self.journal = SuiteJournal()
         self._has_begun = False
+        self._is_in_short_suite = False
         self.tried: set[str] = set()
         self._planned: dict[pytest.Item, PlannedRun] = {}
         self._cases: dict[str, pytest.Item] = {}
@@ -119,9 +124,13 @@ class Pacing:
         items = request.session.items
         # Unless this test's run has started ahead, start it together with those of the cases that directly follow.
         if item not in self._tests_started_ahead:
+            self._is_in_short_suite = _is_of_short_suite(item)
             if self._has_begun and self.is_late() and not self._has_earlier_run(item):
                 pytest.skip(OVER_BUDGET)
-            upcoming = itertools.takewhile(is_case, items[items.index(item) :])
+            upcoming = itertools.takewhile(
+                lambda other: is_case(other) and _is_of_short_suite(other) == self._is_in_short_suite,
+                items[items.index(item) :],
+            )
             self._start_runs(request, [*upcoming])
         if not is_case(item):  # `test_further_seeds` asks for the fixture, so that it counts as a test of the cluster
             return self._cluster.runner(item)
@@ -143,14 +152,18 @@ class Pacing:
     def is_late(self) -> bool:
         """Return whether too little of the budget is left to start a run."""
         if self._batch:
-            return self._batch.is_search_over(self._last_run_s)
+            return self._batch.is_search_over(self._last_run_s, may_use_reserve=self._is_in_short_suite)
         return time.monotonic() >= self._until_s
+
+    def search_left_s(self) -> float:
+        """Return how much of the budget is left for runs."""
+        return self._batch.search_left_s() if self._batch else self._until_s + self._last_run_s - time.monotonic()
 
     def _has_earlier_run(self, item: pytest.Item) -> bool:
         """Return whether a test must report a run from before the session resumed."""
         if is_case(item):
             return FurtherRun(entry_of(item).id, seed_offset=0) in self.journal.earlier
-        # The only other test of the suite reports all further runs.
+        # The other tests of the suite report the further runs.
         return any(run.seed_offset for run in self.journal.earlier)
 
     def _start_runs(self, request: pytest.FixtureRequest, cases: Sequence[pytest.Item]) -> None:

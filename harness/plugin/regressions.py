@@ -214,7 +214,7 @@ class Regressions:
     def _limit(self, repetitions: Sequence[Repetition], batch: Batch) -> None:
         """Give all cases together one share of the budget, or all of it if the session has no suite."""
         if self._spared_s is None:
-            self._spared_s = batch.left_s() - batch.share_s if batch.cases_s else 0.0
+            self._spared_s = batch.left_s() - batch.cases_s_max if batch.cases_s else 0.0
             batch.cases_s = 0.0
         spared_s = self._spared_s
         for repetition in repetitions:

@@ -98,7 +98,8 @@ class ClusterSession:
         """The plan of the suite. It is made when the suite is collected, because the seed may change until then."""
         has_own_state = not self.catalog.has_scenarios or self.has_own_state
         defaults = RunDefaults(self.config, self._interval_s)
-        return plan_suite(self.catalog, SuiteOptions(defaults, self._selection, self.last_failed.reruns, has_own_state))
+        asked = SuiteOptions(defaults, self._selection, self.last_failed.reruns, has_own_state)
+        return plan_suite(self.catalog, asked)
 
     @functools.cached_property
     def _cluster(self) -> StandingCluster:

@@ -105,8 +105,10 @@ class RunShipped(RunWorkload):
 
     def _replay(self) -> str:
         """Return the pytest command that repeats this run, with its seed and the options of a further run."""
-        further_options = self._planned.further_options
-        words = [*self._given, *(pytest_words({"options": further_options}) if further_options else ())]
+        further = dict(self._planned.drawn)
+        if further_options := further.pop("options", {}) | self._planned.further_options:
+            further["options"] = further_options
+        words = [*self._given, *pytest_words(further)]
         needs_pyargs = True  # the ids of the suite begin with a module's name
         return test_command(self._test(), needs_pyargs, self._config, words)
 

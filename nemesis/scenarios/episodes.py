@@ -20,7 +20,7 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.conditions import draw
 from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
-from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps
+from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps, opening, subset_of
 from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, Timings, episodes_of, lacking, steps_of
 from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
@@ -90,6 +90,9 @@ def plan_scenario(
 
     # A scenario that gives its times in seconds is not scaled.
     failover_s = 1.0 if scenario.facts.in_seconds else failover_s
+    mix = scenario.mix
+    if mix and mix.swarm:
+        mix = subset_of(mix, missing, random)
     sweeps = [_swept(table, random) for table in scenario.faults]
     walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None
 
@@ -127,7 +130,9 @@ def plan_scenario(
             generated = drawn(text, generated)
         tables += [resolved(ScenarioFault(**fields), "[walk]" if walk else "conditions") for fields in generated]
         steps = fixed_steps(name, tables, nodes, RUN_S_MAX, random)
-        return mixed_steps(scenario.mix, step_of, steps, failover_s, random) if scenario.mix else steps
+        if mix and mix.swarm:
+            steps += opening(mix, step_of, failover_s, random)
+        return mixed_steps(mix, step_of, steps, failover_s, random) if mix else steps
 
     # There are no phases of random faults, so `plan` only sorts and numbers the steps.
     least = max(1, len(scenario.facts.conditions))

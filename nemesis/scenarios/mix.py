@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from random import Random
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.nemesis.families import FAMILIES
 from kingslayer.nemesis.schedule.overlap import check_count, conflict_of_steps
 from kingslayer.nemesis.schedule.plan import INTERVAL_S_MIN
 from kingslayer.options.config import Step
 
 Time = Annotated[float, msgspec.Meta(ge=0.01, le=1000)]
+
+ABSENCES: Final = ("kill", "partition", "pause")
+"""Each swarm has one of these, because nothing else brings about an election."""
+USUAL_SHARE: Final = 0.7
+RARE_SHARE: Final = 0.4
+"""The chance that a swarm has one of ABSENCES, and any other family. With all at once, one loud bug ends each run."""
+OPENING_SHARE: Final = 0.7
 
 
 class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -49,6 +57,38 @@ class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     interval_s: Annotated[float, msgspec.Meta(ge=INTERVAL_S_MIN, le=1000)]
     overlap: Annotated[int, msgspec.Meta(ge=1, le=10)]
     faults: Annotated[list[MixedFault], msgspec.Meta(min_length=1)]
+    swarm: bool = False
+
+
+def subset_of(mix: Mix, missing: Collection[str], random: Random) -> Mix:
+    """Return a swarm's mix with the faults of one run: a random subset of its families and of the user's own.
+
+    A run is planned again after its measurements, without the families that it did not draw. So the draw for one family
+    must not depend on which others are missing.
+    """
+    own = [name for name, fault_family in FAMILIES.unasked().items() if fault_family.is_own]
+    candidates = [*mix.faults, *(MixedFault(kind=name, weight=2, lasts=(0.2, 1.2)) for name in own)]
+    candidates = [fault for fault in candidates if fault.kind not in missing] or candidates
+
+    salt = random.random()
+    ranks = {fault.kind: Random(f"{salt}-{fault.kind}").random() for fault in candidates}  # noqa: S311 - reproducible
+    chosen = {kind for kind, rank in ranks.items() if rank < (USUAL_SHARE if kind in ABSENCES else RARE_SHARE)}
+    if chosen.isdisjoint(ABSENCES):
+        chosen.add(min(ranks, key=lambda kind: (kind not in ABSENCES, ranks[kind])))
+    return replace(mix, faults=[fault for fault in candidates if fault.kind in chosen])
+
+
+def opening(mix: Mix, step_of: Callable[[MixedFault], Step], failover_s: float, random: Random) -> list[Step]:
+    """Return the fault with which a swarm's burst begins, if any: one that would find no room among the others."""
+    needing_all = []
+    for fault in mix.faults:
+        fault_family = FAMILIES[fault.kind]
+        if "servers" in fault_family.resources and (fault_family.cluster_wide or fault.params.get("target") == "all"):
+            needing_all.append(fault)
+    if not needing_all or random.random() >= OPENING_SHARE:
+        return []
+    (fault,) = random.choices(needing_all, [fault.weight for fault in needing_all])
+    return [replace(step_of(fault), start_s=0.0, stop_s=round(fault.duration_s(failover_s, random), 3))]
 
 
 def mixed_steps(

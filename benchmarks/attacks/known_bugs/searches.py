@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.journal import open_journal
 from kingslayer.harness.batch.place import ExecutorConfig
@@ -64,11 +64,11 @@ class Searches(NamedTuple):
                 return minutes_of(journal.outcomes) >= minutes
 
             if not is_over():
-                chooser = Chooser(hunt, self.executor)
+                hunt_plan = HuntPlan(hunt, self.executor)
                 if not self.executor.scheduler:
-                    asyncio.run(system_of(chooser.base).install())
-                with self._pool(store, chooser.can_reuse) as pool:
-                    for outcome in search(chooser, pool, journal, is_over):
+                    asyncio.run(system_of(hunt_plan.base).install())
+                with self._pool(store, hunt_plan.can_reuse) as pool:
+                    for outcome in search(hunt_plan, pool, journal, is_over):
                         print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
             runs = journal.outcomes
             return [each for at, each in enumerate(runs) if not minutes or minutes_of(runs[:at]) < minutes]

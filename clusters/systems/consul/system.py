@@ -68,6 +68,7 @@ class Consul(UpgradeSystem):
         summary="Consul: key-value store with sessions, on Raft; three ways to read",
         versions=VERSIONS,
         options={"reads": ("consistent", "default", "stale"), "settings": SETTINGS},
+        small={"settings": "random"},
     )
     oldest = OLDEST
     program = PROGRAM

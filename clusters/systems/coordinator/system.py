@@ -60,8 +60,8 @@ class Coordinator(MemberSystem):
     info = SystemInfo(
         summary="coordinator: kingslayer's own key-value store on Raft, with leases, locks and tasks, in plain Python",
         versions=("1",),
-        options={"bug": ("none", *BUGS), "entries": ("20000", "200", "20")},
-        small={"entries": "20"},
+        options={"bug": ("none", *BUGS), "entries": ("20000", "200", "20", "10")},
+        small={"entries": ("20", "20", "10")},
         detects_damage=True,
         available=True,
         leader_lines=(r"leader in term (?P<term>\d+), leader: ",),

@@ -144,7 +144,7 @@ class _File(msgspec.Struct, kw_only=True):
     available: bool = False
     stateless: bool = False
     not_in_all: dict[str, str] = {}
-    small: dict[str, str | int | float] = {}
+    small: dict[str, str | int | float | Annotated[list[str | int | float], msgspec.Meta(min_length=1)]] = {}
     failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
     exclusive_s: Annotated[float, msgspec.Meta(ge=0.5, le=FAILOVER_MAX_S)] | None = None
     open_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
@@ -542,7 +542,10 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
         options={
             name: tuple(map(str, value)) if isinstance(value, list) else () for name, value in document.options.items()
         },
-        small={name: str(value) for name, value in document.small.items()},
+        small={
+            name: tuple(map(str, value)) if isinstance(value, list) else str(value)
+            for name, value in document.small.items()
+        },
         failover_s=document.failover_s,
         exclusive_s=document.exclusive_s,
         open_session_s=document.open_session_s,

@@ -49,6 +49,7 @@ class Redis(UpgradeSystem):
         summary="Redis with Sentinel: asynchronous replication, so acknowledged writes may be lost",
         versions=VERSIONS,
         options={"fsync": ("off", "on"), "settings": SETTINGS},
+        small={"settings": SETTINGS},
     )
     oldest = OLDEST
     program = PROGRAM

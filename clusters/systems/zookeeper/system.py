@@ -47,6 +47,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         versions=VERSIONS,
         sparse_digests=True,
         options={"reads": ("quorum", "sync", "plain"), "fsync": ("on", "off"), "settings": SETTINGS},
+        small={"settings": "random"},
         not_in_all={"membership": "it needs reconfigEnabled, which is not the default; ask for it by name"},
     )
     oldest = OLDEST

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.headroom import Headroom, can_look, cpus
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.batch.hunt.search import search
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.place import ExecutorConfig
@@ -56,11 +56,11 @@ def run_hunt(
         UsageError: a name, an option or a file is wrong.
         ClusterError: no run works, the scheduler has gone away, or the store cannot be written.
     """
-    chooser = Chooser(hunt, executor)
+    hunt_plan = HuntPlan(hunt, executor)
     _require_writable(to)
-    _log_choices(chooser, log)
+    _log_choices(hunt_plan, log)
 
-    adapts_jobs = can_look() and not (executor.jobs or executor.scheduler or is_simulated(chooser.base))
+    adapts_jobs = can_look() and not (executor.jobs or executor.scheduler or is_simulated(hunt_plan.base))
     plan = RandomRuns(
         identity=hunt,
         seed=hunt.values.get("seed", secrets.randbelow(10**6)),
@@ -68,39 +68,39 @@ def run_hunt(
         known_file=known_file,
         to=to,
         knows_published=True,
-        chooser=chooser,
+        hunt_plan=hunt_plan,
         faults=hunt.faults,
         headroom=Headroom(cpus()) if adapts_jobs else None,
     )
     return run_batch(plan, store, executor._replace(jobs=executor.jobs or cpus()), log)
 
 
-def _log_choices(chooser: Chooser, log: Callable[[str], None]) -> None:
-    choices = {"workloads": chooser.workloads, "scenarios": [*chooser.scenarios], "faults": chooser.families}
+def _log_choices(hunt_plan: HuntPlan, log: Callable[[str], None]) -> None:
+    choices = {"workloads": hunt_plan.workloads, "scenarios": [*hunt_plan.scenarios], "faults": hunt_plan.families}
     for title, names in choices.items():
         if names:
             log(f"{title}: {', '.join(names)}")
-    for why in dict.fromkeys(chooser.left_out.values()):
-        log(f"  no {', '.join(name for name, reason in chooser.left_out.items() if reason == why)}: {why}")
+    for why in dict.fromkeys(hunt_plan.left_out.values()):
+        log(f"  no {', '.join(name for name, reason in hunt_plan.left_out.items() if reason == why)}: {why}")
 
 
 @dataclass(kw_only=True)
 class RandomRuns(Plan):
     """The plan of a hunt. With `headroom`, the number of parallel runs follows the machine's load."""
 
-    chooser: Chooser
+    hunt_plan: HuntPlan
     faults: tuple[str, ...]
     headroom: Headroom | None
 
     def configs(self) -> list[RunConfig]:
         """Return a run of each workload."""
-        return [replace(self.chooser.base, workload=name, nemesis=self.faults) for name in self.chooser.workloads]
+        return [replace(self.hunt_plan.base, workload=name, nemesis=self.faults) for name in self.hunt_plan.workloads]
 
     def pool(self, executor: ExecutorConfig, store: Path, log: Callable[[str], None]) -> RunPool:
         """Return a pool whose runs reuse their nodes, if they can."""
         slots = self.headroom.slots if self.headroom else None
         keeps_valid = not executor.scheduler  # `search` looks for stalls in a local run before it deletes the folder
-        return executor.pool(store, log, slots, reuses=self.chooser.can_reuse, keeps_valid=keeps_valid)
+        return executor.pool(store, log, slots, reuses=self.hunt_plan.can_reuse, keeps_valid=keeps_valid)
 
     def search(self, batch: Batch, pool: RunPool) -> None:
         """Execute random runs until only the reserved time is left."""
@@ -110,7 +110,7 @@ class RandomRuns(Plan):
 
         progress.begin("hunting")
         stalled = self.headroom.stalled if self.headroom else None
-        for outcome in search(self.chooser, pool, batch.journal, is_over, batch.log, stalled):
+        for outcome in search(self.hunt_plan, pool, batch.journal, is_over, batch.log, stalled):
             seen = batch.notice(outcome)
             batch.log(f"{len(batch.journal.outcomes)}  {_line(outcome, seen)}")
         if self.headroom:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kingslayer.compat.journals import FOLLOWS_SUITE, has_only_swarm_runs
 from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.hunt.chooser import Chooser
+from kingslayer.harness.batch.hunt.plan import HuntPlan
 from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
@@ -18,7 +18,7 @@ from kingslayer.options.config import RunConfig
 
 
 def search(
-    chooser: Chooser,
+    hunt_plan: HuntPlan,
     pool: RunPool,
     journal: RunJournal,
     is_over: Callable[[], bool],
@@ -36,7 +36,7 @@ def search(
         ClusterError: the first runs were all errors.
         UsageError: what the user has chosen is not possible.
     """
-    _keep_order_of_runs(chooser, journal)
+    _keep_order_of_runs(hunt_plan, journal)
     finished_seeds = {outcome.config.seed for outcome in journal.outcomes}
     main_fault_by_seed: dict[int, str] = {}
 
@@ -46,12 +46,14 @@ def search(
             if has_started_a_run and is_over():
                 return
             if journal.seed + number not in finished_seeds:
-                config, main_fault_by_seed[journal.seed + number] = chooser.choose(journal.seed, number, journal.folder)
+                config, main_fault_by_seed[journal.seed + number] = hunt_plan.nth_run(
+                    journal.seed, number, journal.folder
+                )
                 yield config
 
     def accept(outcome: Outcome) -> Outcome | None:
         outcome = replace(outcome, faults=main_fault_by_seed.pop(outcome.config.seed))
-        has_unsupported_family = chooser.learn(outcome)
+        has_unsupported_family = hunt_plan.learn(outcome)
         if has_unsupported_family:
             log("  " + (outcome.summary.error or "").partition("\n")[0])
             return None
@@ -63,9 +65,9 @@ def search(
     return drive(pool, configs(), journal.add, accept=accept, is_search=True)
 
 
-def _keep_order_of_runs(chooser: Chooser, journal: RunJournal) -> None:
+def _keep_order_of_runs(hunt_plan: HuntPlan, journal: RunJournal) -> None:
     """Let a resumed hunt choose its runs in the way in which it began."""
     if has_only_swarm_runs(journal.folder, has_runs=bool(journal.outcomes)):
-        chooser.follows_suite = False
-    elif chooser.follows_suite:
+        hunt_plan.follows_suite = False
+    elif hunt_plan.follows_suite:
         (journal.folder / FOLLOWS_SUITE).touch()

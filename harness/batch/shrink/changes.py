@@ -12,10 +12,11 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.hunt.swarm import swarm
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
+from kingslayer.harness.batch.suite.swarm import swarm
 from kingslayer.harness.subjects.cluster.beside import with_workloads
-from kingslayer.harness.subjects.cluster.registry import find_workload
+from kingslayer.harness.subjects.cluster.registry import find_system, find_workload
 from kingslayer.harness.subjects.kinds import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
 from kingslayer.nemesis.targets import LEADER
@@ -338,8 +339,9 @@ def _fewer_settings(case: Case) -> Iterator[Reduction]:
             yield Reduction(f"with {amount(int(count), 'key')}", case.changed(options=options | {"keys": count}))
 
     # `varied` has the tuning options that `kingslayer hunt` sets at random, and `bug` plants a deliberate bug.
-    # Any other option may say what the system promises, so it must stay.
+    # Any other option, unless it is one of `small`, may say what the system promises, so it must stay.
+    needless = (*swarm().general.varied, *info_of(find_system(case.config.system)).small, "bug")
     for name in options:
-        if name != "keys" and name in (*swarm().general.varied, "bug"):
+        if name != "keys" and name in needless:
             others = {key: value for key, value in options.items() if key != name}
             yield Reduction(f"without the option {name}={options[name]}", case.changed(options=others))

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 from kingslayer.workloads import suite
 
 UNFIT: Final = "the scenario does not fit"
+SWARM: Final = "swarm"
+"""The scenario of the swarm runs: dense faults of a random subset of all families."""
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 
 

@@ -13,13 +13,14 @@ from kingslayer import workloads
 from kingslayer.api.capabilities import ProbesFacets
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
-from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.entry import SWARM, Function, SuiteTest
 from kingslayer.harness.batch.suite.planned_run import PlannedRun, plan_call
 from kingslayer.harness.batch.suite.selection import short_suite
 from kingslayer.harness.batch.suite.sharing import group_of
+from kingslayer.harness.batch.suite.swarm_runs import values_in_night
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, scenario_in
 
 SCRIPT_LENGTHS: Final = (2, 4, 8)
 """The further runs of a test take these factors on the length of drawn scripts in turn."""
@@ -71,6 +72,11 @@ class SuitePlan:
         if seed_offset and test.function is Function.WORKLOAD:  # the mix of faults depends on the seed
             seed = self.options.draw_of(test.id, seed_offset).seed
             test = next((redrawn for redrawn in self.catalog.mixed(lambda _: seed) if redrawn.id == test.id), test)
+        draw = self.options.draw_of(test.id, seed_offset)
+        if test.scenario == SWARM and draw.script_length > 1:  # a further run, or its rerun
+            config = replace(self.options.defaults.config, seed=draw.seed)
+            drawn = values_in_night(self.catalog.system, config, test.workload, draw.script_length)
+            return replace(self.call_of(test, arguments_of(test) | drawn, seed_offset), drawn=drawn)
         return self.call_of(test, arguments_of(test), seed_offset)
 
     def nth_run(self, number: int, tests: Sequence[SuiteTest], seed: int) -> PlannedRun:
@@ -108,7 +114,9 @@ def plan_suite(catalog: Catalog, options: SuiteOptions) -> SuitePlan:
         *catalog.of_remaining_families(has_own_state=options.has_own_state),
         *catalog.of_scenarios(options.selection, has_own_state=options.has_own_state),
     ]
-    short = short_suite(tests, options.defaults.config.seed, is_store=catalog.is_store)
+    config = options.defaults.config
+    is_replicated = config.nodes >= NODES_FOR_FAILOVER and options.has_own_state
+    short = short_suite(tests, config.seed, is_store=catalog.is_store, is_replicated=is_replicated)
     return SuitePlan(catalog, options, tests, short)
 
 

@@ -12,14 +12,12 @@ from typing import Any, Final, Self
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, with_options
-from kingslayer.harness.subjects.cluster.driving.scenario import suited
+from kingslayer.harness.subjects.cluster.driving.scenario import suited, with_small
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.conditions import CONDITIONS, FEW, OF_SCENARIO
@@ -49,6 +47,7 @@ class PlannedRun(msgspec.Struct, frozen=True):
         seed_offset: the increase of the test's seed, for a further run.
         may_miss: whether the test is skipped, and does not fail, if its faults are unsupported or miss.
         further_options: the workload options that a further run adds, and that a command must name to repeat it.
+        drawn: the same for the settings that a swarm run has drawn, by their keys.
         group: runs with the same group and seed can share a cluster; empty if this one cannot.
     """
 
@@ -59,6 +58,7 @@ class PlannedRun(msgspec.Struct, frozen=True):
     is_retry: bool = False
     further_options: dict[str, str] = {}
     group: str = ""
+    drawn: dict[str, Any] = {}
 
     @property
     def id(self) -> FurtherRun:
@@ -98,7 +98,7 @@ def plan_call(test: SuiteTest, defaults: RunDefaults, values: Mapping[str, Any],
     tries_rare_faults = has_opt_in_family and not defaults.config.nemesis
     if tries_rare_faults:  # failpoints and lags need frequent snapshots
         # `small` has the system's settings that make such rare work frequent. The user's own settings win.
-        config = replace(config, options={**info_of(find_system(config.system)).small, **config.options})
+        config = with_small(config)
 
     further_options = {}
     if script_length > 1:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from kingslayer.harness.batch.suite.entry import Function, SuiteTest
+from kingslayer.harness.batch.suite.entry import SWARM, Function, SuiteTest
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.primitives.primitive import Trait
@@ -19,7 +19,7 @@ BEST_FIRST: Final = (
     *("takeover-meets-errors", "statement-fails-once", "store-fails-over", "store-splits", "store-is-away"),
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
     *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
-    *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write"),
+    *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write", SWARM),
     *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
     *("damaged-log", *ranked([Trait.CORE]), "wrong-clocks", "split-votes", "slow-takeover"),
     *("blackout", "leases-under-pauses", "leases-change-hands", "old-leader-returns", "leader-in-minority", "dense"),
@@ -52,10 +52,14 @@ def priority(test: SuiteTest) -> int:
     return BEST_FIRST.index(test.topic) if test.topic in BEST_FIRST else len(BEST_FIRST)
 
 
-def short_suite(tests: Sequence[SuiteTest], seed: int, *, is_store: bool) -> list[SuiteTest]:
+def short_suite(
+    tests: Sequence[SuiteTest], seed: int, *, is_store: bool, is_replicated: bool = False
+) -> list[SuiteTest]:
     """Return the tests that each session runs, the best first, and then those that add most to them."""
     races = [test for test in tests if test.function is Function.RACES]
     others = [test for test in tests if test not in races and not test.why_unfit]
+    if not is_replicated:
+        others = [test for test in others if test.scenario != SWARM]
     if is_store:  # it gets no races, because it puts all requests into one order anyway
         return _chosen([test for test in others if not test.name.startswith(ONLY_FOR_SERVICES)], seed)
     return sorted(_chosen(others, seed) + races, key=lambda test: not test.function.is_scripted)
@@ -75,8 +79,11 @@ def _chosen(tests: Sequence[SuiteTest], seed: int) -> list[SuiteTest]:
         promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
     for_promises = [test for test in ordered if test not in always and test.scenario in promise_scenarios]
 
+    if is_suite_full and any(test.scenario == SWARM for test in always):
+        free_places -= 1  # the swarm run takes the place of a test that the seed would choose
+
     chosen = always + for_promises
-    others = [test for test in ordered if test not in chosen]
+    others = [test for test in ordered if test not in chosen and test.scenario != SWARM]
     Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
     for _ in range(min(len(others), free_places - len(for_promises))):
         chosen.append(max(others, key=lambda test: _novelty(test, chosen)))

@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from difflib import get_close_matches
 from inspect import getattr_static
-from typing import Final
+from random import Random
+from typing import Any, Final
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
@@ -30,6 +31,7 @@ class SystemInfo:
         versions: those that it is tested with, the newest last.
         options: what `--option` may set: the allowed values by name. An empty tuple allows any value.
         small: option values that make rare code paths, such as snapshots, frequent. Scenarios and hunts use them.
+            An option may have several values, of which each cluster draws one.
         failover_s: the longest time until another node replaces a silent leader. Hunts make many faults last longer.
         nodes_min: its smallest cluster. A run with fewer nodes is refused.
         needs_peers: whether a server might fail to start without peers. Hunts then choose at least three nodes.
@@ -72,7 +74,7 @@ class SystemInfo:
     summary: str = ""
     versions: Sequence[str] = ()
     options: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    small: Mapping[str, str] = field(default_factory=dict)
+    small: Mapping[str, str | Sequence[str]] = field(default_factory=dict)
     failover_s: float = 0.0
     nodes_min: int = 1
     needs_peers: bool = False
@@ -106,6 +108,14 @@ class SystemInfo:
     keeps_removals: bool = False
     own_faults: Sequence[OwnFault] = ()
     lease: LeaderLease | None = None
+
+    def drawn_small(self, seed: int) -> dict[str, str]:
+        """Return one of the `small` values for each option. The draw for one option depends on no other option."""
+        drawn: dict[str, Any] = {}
+        for name, values in self.small.items():
+            random = Random(f"small-{name}-{seed}")  # noqa: S311 - reproducible, not secret
+            drawn[name] = random.choice(values) if isinstance(values, list | tuple) else values
+        return drawn
 
     def withdrawn(self) -> tuple[str, ...]:
         """Return the entries of `without`, and those of the facets that give the full name of a promise."""

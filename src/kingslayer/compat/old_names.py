@@ -169,8 +169,8 @@ MODULES = {
     "kingslayer.visible": "kingslayer.printable",
     # 0.2.0
     "kingslayer.harness.batch.hunt.hints": "kingslayer.api.system_info",
-    "kingslayer.harness.batch.hunt.mixes": "kingslayer.harness.batch.hunt.swarm",
-    "kingslayer.harness.batch.hunt.styles": "kingslayer.harness.batch.hunt.swarm",
+    "kingslayer.harness.batch.hunt.mixes": "kingslayer.harness.batch.suite.swarm",
+    "kingslayer.harness.batch.hunt.styles": "kingslayer.harness.batch.suite.swarm",
     "kingslayer.harness.subjects.jobs.crew": "kingslayer.nemesis.workers",
     "kingslayer.op": "kingslayer.history.op",
     "kingslayer.columns": "kingslayer.history.columns",
@@ -379,6 +379,8 @@ MODULES = {
     ),
     "kingslayer.harness.subjects.recipes.check": "kingslayer.harness.batch.workers_check",
     # 0.10.0
+    "kingslayer.harness.batch.hunt.chooser": "kingslayer.harness.batch.hunt.plan",
+    "kingslayer.harness.batch.hunt.swarm": "kingslayer.harness.batch.suite.swarm",
     "kingslayer.team.cli": "kingslayer.addons.team.cli",
     "kingslayer.team.commands": "kingslayer.addons.team.commands",
     "kingslayer.team.holds": "kingslayer.addons.team.holds",

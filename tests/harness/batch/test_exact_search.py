@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from kingslayer.harness.batch import local_executor
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink import exact_search as search
 from kingslayer.harness.batch.shrink.cases import Case
@@ -53,8 +53,8 @@ def test_an_exact_hunt_draws_no_run_that_is_too_large(tmp_path):
     """What the user gives stays."""
 
     def sizes(**values):
-        chooser = Chooser(Hunt("etcd", ("register",), ("kill",), {"exact": True, **values}), ExecutorConfig(1))
-        runs = [chooser.choose(1, number, Path(tmp_path)).config for number in range(20)]
+        hunt_plan = HuntPlan(Hunt("etcd", ("register",), ("kill",), {"exact": True, **values}), ExecutorConfig(1))
+        runs = [hunt_plan.nth_run(1, number, Path(tmp_path)).config for number in range(20)]
         return max(each.nodes for each in runs), max(each.rate for each in runs)
 
     assert (sizes(), sizes(nodes=5, rate=300.0)) == ((3, 100), (5, 300))

@@ -52,12 +52,15 @@ STATELESS: Final = "the description says that the nodes are `stateless`"
 def suited(config: RunConfig) -> RunConfig:
     """Add the system's `small` options, such as a low snapshot threshold, if the run's scenario needs them.
 
-    Options that the user has set take precedence.
+    Options that the user has set take precedence. A stored schedule comes with the options that its bug needs.
     """
     scenario = scenario_in(config.nemesis)
-    if not scenario or not scenario.facts.small:
-        return config
-    return replace(config, options={**info_of(find_system(config.system)).small, **config.options})
+    return with_small(config) if scenario and scenario.facts.small and not config.schedule else config
+
+
+def with_small(config: RunConfig) -> RunConfig:
+    """Add a value for each of the system's `small` options that the run lacks, drawn from its seed."""
+    return replace(config, options=info_of(find_system(config.system)).drawn_small(config.seed) | config.options)
 
 
 def is_store(system: System, fitting: Collection[str]) -> bool:

@@ -10,7 +10,7 @@ import pytest
 from kingslayer.api.errors import ClientError, ContractError, Definite, UsageError
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems.described import first_calls
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
+from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.cli.trial import describe
 from kingslayer.harness.subjects.cluster import session
@@ -191,11 +191,11 @@ def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
 def test_a_hunt_chooses_no_cluster_that_is_too_small(top, start, sizes, tmp_path):
     """A command with {others} gets three nodes at least, and only the faults in `survives` are chosen."""
     described(tmp_path, f"{top}\nsurvives = ['kill']\n[server]\nstart = '{start}'\nready = 1\n{CLIENT}{NO_CAS}")
-    chooser = Chooser(Hunt(str(tmp_path / "kingslayer.toml")), ExecutorConfig(1))
-    assert (chooser.workloads, chooser.families) == (["register"], ["kill", "none"])
-    assert {chooser.choose(10078, number, tmp_path).config.nodes for number in range(12)} <= sizes
-    chooser.follows_suite = False
-    assert {chooser.choose(10078, number, tmp_path).config.nodes for number in range(12)} == sizes
+    hunt_plan = HuntPlan(Hunt(str(tmp_path / "kingslayer.toml")), ExecutorConfig(1))
+    assert (hunt_plan.workloads, hunt_plan.families) == (["register"], ["kill", "none"])
+    assert {hunt_plan.nth_run(10078, number, tmp_path).config.nodes for number in range(12)} <= sizes
+    hunt_plan.follows_suite = False
+    assert {hunt_plan.nth_run(10078, number, tmp_path).config.nodes for number in range(12)} == sizes
 
 
 @pytest.mark.parametrize(("top", "facts"), [("nodes_min = 4", [4, 3]), ("survives = ['kil']", ["kil", "kill"])])

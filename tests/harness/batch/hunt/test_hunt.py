@@ -16,13 +16,13 @@ from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.harness.batch import batch
 from kingslayer.harness.batch.headroom import Headroom, MachineLoad, look
 from kingslayer.harness.batch.hunt import run
-from kingslayer.harness.batch.hunt.chooser import Chooser, Hunt
-from kingslayer.harness.batch.hunt.swarm import draw_faults, swarm
+from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.shrink.run import Shrunk
+from kingslayer.harness.batch.suite.swarm import draw_faults, swarm
 from kingslayer.harness.batch.unshrunk import Tried, groups
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
@@ -50,9 +50,9 @@ def folder(tmp_path, monkeypatch):
 
 def chosen(hunt, count, *, follows_suite=False):
     """Return the first runs of a hunt; by default only its swarm runs."""
-    chooser = Chooser(hunt, ExecutorConfig(1))
-    chooser.follows_suite &= follows_suite
-    return [chooser.choose(1, number, Path()).config for number in range(count)]
+    hunt_plan = HuntPlan(hunt, ExecutorConfig(1))
+    hunt_plan.follows_suite &= follows_suite
+    return [hunt_plan.nth_run(1, number, Path()).config for number in range(count)]
 
 
 NO_BOOT = Summary.of_problem(Problem(Cause.BOOT_FAILED, "n1 did not start"))
@@ -99,14 +99,14 @@ def hunt(seconds, *workloads):
 def test_all_workloads_scenarios_and_families_have_their_turn():
     """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
     given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
-    configs, chooser = chosen(given, 300), Chooser(given, ExecutorConfig(1))
+    configs, hunt_plan = chosen(given, 300), HuntPlan(given, ExecutorConfig(1))
     swarms = [plan_run(each) for each in configs if each.schedule]
-    assert {each.workload for each in configs} == {*chooser.workloads}
-    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*chooser.scenarios}
-    assert {"blackout", "split-votes", "wrong-clocks"} <= {*chooser.scenarios}
-    assert {name for each in swarms for name in families_of(each)} == {*chooser.families} - {"none"}
-    assert {"partition", "power", "membership"} <= {*chooser.families}
-    assert "damage" not in chooser.families
+    assert {each.workload for each in configs} == {*hunt_plan.workloads}
+    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*hunt_plan.scenarios}
+    assert {"blackout", "split-votes", "wrong-clocks"} <= {*hunt_plan.scenarios}
+    assert {name for each in swarms for name in families_of(each)} == {*hunt_plan.families} - {"none"}
+    assert {"partition", "power", "membership"} <= {*hunt_plan.families}
+    assert "damage" not in hunt_plan.families
     assert {"settled", "became leader"} <= {step.when.moment for each in swarms for step in each.steps if step.when}
     timed = [[step for step in each.steps if not step.when] for each in swarms]
     assert any(one.stop_s > other.start_s for steps in timed for one, other in pairwise(steps))
@@ -130,8 +130,8 @@ def test_named_faults_decide_the_scenarios(faults, values, played, families):
     """A hunt has those that are named, and those that need only the named families and fit its nodes."""
     Path("mine.toml").write_text(scenarios.FILES["blackout"].read_text())
     given = Hunt("coordinator", ("lease", "watch"), faults, {"backend": "simulated", **values})
-    chooser = Chooser(given, ExecutorConfig(1))
-    assert ([*chooser.scenarios], chooser.families) == (played, families)
+    hunt_plan = HuntPlan(given, ExecutorConfig(1))
+    assert ([*hunt_plan.scenarios], hunt_plan.families) == (played, families)
     assert {name for each in chosen(given, 20) for name in each.nemesis} == {*played, *families}
 
 
@@ -153,7 +153,7 @@ def test_the_swarm_has_a_head_start_on_a_system_that_it_has_recipes_for(monkeypa
     given = Hunt("coordinator", ("register",), values={"backend": "simulated"})
     first_of_plan = chosen(given, 1, follows_suite=True)[0]
     aimed = replace(swarm(), head_start=3, regressions=[swarm().regressions[0] | {"bugs": ["Coordinator 1"]}])
-    monkeypatch.setattr("kingslayer.harness.batch.hunt.chooser.swarm", lambda: aimed)
+    monkeypatch.setattr("kingslayer.harness.batch.hunt.plan.swarm", lambda: aimed)
 
     configs = chosen(given, 7, follows_suite=True)
     assert configs[:3] == chosen(given, 3)
@@ -208,7 +208,7 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
     steps = [step for each in chosen(Hunt("memory"), 80) if each.schedule for step in plan_run(each).steps]
     assert {step.kind for step in steps} == {"pause"}
     assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
-    assert Chooser(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).families == ["kill"]
+    assert HuntPlan(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).families == ["kill"]
 
 
 @pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
@@ -216,7 +216,7 @@ def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
     """A wrong attribute is the system's mistake, and no run begins."""
     monkeypatch.setattr(find_system("memory"), member, value, raising=False)
     with pytest.raises(ContractError, match=member):
-        Chooser(Hunt("memory"), ExecutorConfig(1))
+        HuntPlan(Hunt("memory"), ExecutorConfig(1))
 
 
 @pytest.mark.netns
@@ -233,14 +233,15 @@ def test_only_what_is_promised_is_chosen():
     """NATS flushes if it can, and has no power failure if it cannot. Redis has no failover, unless the user asks."""
     values = {"backend": "netns"}
     new, old, redis = (
-        Chooser(Hunt(name, values=values), ExecutorConfig(1)) for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
+        HuntPlan(Hunt(name, values=values), ExecutorConfig(1))
+        for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
     )
-    configs = [new.choose(1, number, Path()).config for number in range(6)]
+    configs = [new.nth_run(1, number, Path()).config for number in range(6)]
     assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
     assert {"log", "queue"} <= {*new.workloads} - {*redis.workloads}
     assert "power" not in (*new.left_out, *old.families)
     assert {"partition", "kill", "pause"} <= {*redis.left_out} - {*redis.families}
-    assert Chooser(Hunt("redis:7.0.15", faults=("kill",), values=values), ExecutorConfig(1)).families == ["kill"]
+    assert HuntPlan(Hunt("redis:7.0.15", faults=("kill",), values=values), ExecutorConfig(1)).families == ["kill"]
 
 
 @pytest.mark.netns
@@ -354,12 +355,12 @@ def test_a_hunt_resumes(monkeypatch):
 
 def test_a_family_that_the_servers_refuse_is_dropped():
     """The family stays if the user has asked for it."""
-    chooser = Chooser(Hunt("memory"), ExecutorConfig(1))
-    refused = Outcome(chooser.base, NO_KILL, is_refused=True)
-    chooser.learn(refused)
-    assert chooser.families == ["partition", "pause", "rolling-restart", "none"]
+    hunt_plan = HuntPlan(Hunt("memory"), ExecutorConfig(1))
+    refused = Outcome(hunt_plan.base, NO_KILL, is_refused=True)
+    hunt_plan.learn(refused)
+    assert hunt_plan.families == ["partition", "pause", "rolling-restart", "none"]
     with pytest.raises(UsageError) as caught:
-        Chooser(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).learn(refused)
+        HuntPlan(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).learn(refused)
     assert gives(caught.value.message, "kill", "memory")
 
 

@@ -1,36 +1,32 @@
-"""Chooses the workload, settings and faults of each run of a hunt, from the hunt's seed and the run's number."""
+"""The plan of a hunt: what its system and its user allow, and the order of the suite's tests and the swarm runs."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from random import Random
-from typing import Any, Final, NamedTuple
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from kingslayer import workloads
-from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import ContractError, UsageError
-from kingslayer.api.protocols import HasStatus
 from kingslayer.api.system_info import SystemInfo, info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.compat.format_version import stamped
-from kingslayer.harness.batch.hunt.swarm import SETTINGS, Recipe, draw_faults, in_rounds, swarm
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.suite.catalog import Catalog
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import SuiteTest
 from kingslayer.harness.batch.suite.plan import SuiteOptions, SuitePlan, plan_suite
+from kingslayer.harness.batch.suite.swarm import SETTINGS, swarm
+from kingslayer.harness.batch.suite.swarm_runs import NODES_WITH_PEERS, NONE, ChosenRun, SwarmRuns, built_in_options
 from kingslayer.harness.findings.published import why_unpromised
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
+from kingslayer.harness.subjects.cluster.configure import configure, left_open
 from kingslayer.harness.subjects.cluster.driving.scenario import unmixed, why_unfit
 from kingslayer.harness.subjects.cluster.registry import node_count, system_of, version_for_batch
 from kingslayer.history.causes import Cause
@@ -38,17 +34,8 @@ from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.nemesis import FAMILIES, family, scenarios
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.language import SUFFIX
-from kingslayer.nemesis.schedule.plan import STAY_MIN
-from kingslayer.nemesis.schedule.run_plan import GROUPS, expand, families_of
+from kingslayer.nemesis.schedule.run_plan import GROUPS, expand
 from kingslayer.options.config import RunConfig
-from kingslayer.primitives.primitive import Trait
-from kingslayer.primitives.registry import facets_with
-
-NONE: Final = "none"
-DRAWS_MAX: Final = 100
-NODES_WITH_PEERS: Final = 3
-INTERVALS_MIN: Final = 5
-"""The minimum number of fault intervals that must fit into a user's time limit."""
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -67,22 +54,8 @@ class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     values: dict[str, Any] = {}
 
 
-class ChosenRun(NamedTuple):
-    """A chosen run configuration, with the name of its scenario or main fault family."""
-
-    config: RunConfig
-    main: str
-
-
-class _Turn(NamedTuple):
-    """A template for one run: its scenario or main fault family, and the candidate values of its other settings."""
-
-    main: str
-    recipe: Recipe
-
-
-class Chooser:
-    """Finds the workloads and faults that the system supports, and draws the runs of a hunt from them.
+class HuntPlan:
+    """Finds the workloads and faults that the system supports, and puts the runs of a hunt into their order.
 
     Unless the hunt names its faults, every other run follows the plan of the suite. The others are swarm runs.
     On a system for which swarm.toml has recipes, these have a head start.
@@ -114,7 +87,6 @@ class Chooser:
         has_fixed_nodes = config.hosts or node_count(config.system)
         if has_fixed_nodes:
             self._drawn_settings = [key for key in self._drawn_settings if key != "nodes"]
-        self._system_options = self._info.options if config.system in SYSTEMS else {}
 
         workload_names = hunt.workloads or session.workloads_for_bug(system, config.options.get("bug")) or ["register"]
         if not hunt.workloads:  # a workload of ON_REQUEST has the name of the facet that it needs
@@ -125,7 +97,7 @@ class Chooser:
 
         self.base = replace(self._without_faults(config, self.workloads[0]), version=system.version)
         # Set the options without which the system would promise less, such as fsync=on. The user's values prevail.
-        for name in swarm().promising.keys() & self._system_options.keys():
+        for name in swarm().promising.keys() & built_in_options(system).keys():
             promising = replace(self.base, options={name: swarm().promising[name]} | self.base.options)
             with suppress(UsageError):  # this version does not support the option
                 system_of(promising)
@@ -254,8 +226,8 @@ class Chooser:
             outcome.require_possible()
         return bool(refused)
 
-    def choose(self, first_seed: int, number: int, folder: Path) -> ChosenRun:
-        """Draw a valid run configuration. Workloads, scenarios and fault families come in shuffled rounds.
+    def nth_run(self, first_seed: int, number: int, folder: Path) -> ChosenRun:
+        """Return a run of the hunt's endless order.
 
         Args:
             number: the run's index, from 0. Its seed is `first_seed` plus this number.
@@ -274,29 +246,19 @@ class Chooser:
                 if self._refusal(planned.config) is None:
                     return ChosenRun(planned.config, planned.test.faults)
 
-        random = Random(f"hunt-{seed}")  # noqa: S311 - reproducible, not secret
-        main, recipe = in_rounds(self._turns(), f"faults-{first_seed}", number)
-        workload = in_rounds(_weighted(self.workloads), f"workloads-{first_seed}", number)
-        if workload not in recipe.workloads and (best := [name for name in recipe.workloads if name in self.workloads]):
-            workload = random.choice([best[0], *best])  # the recipe's first workload is twice as likely
-
-        last_refusal: UsageError | None = None
-        for draw in range(DRAWS_MAX):
-            try:
-                config = self._settings(recipe, main, workload, seed, random)
-                if self._is_promised(config, main):
-                    config = self._with_faults(config, recipe, main, random, folder)
-                    if (refusal := self._refusal(config)) is None:
-                        return ChosenRun(config, main)
-                    raise refusal
-            except UsageError as error:
-                last_refusal = error
-            if draw >= DRAWS_MAX // 2:  # other settings did not help, so draw the fault and the workload again
-                main, recipe = random.choice(self._turns())
-                workload = random.choice(self.workloads)
-        raise last_refusal or UsageError(
-            f"{self._hunt.system} promises nothing under these faults", "name them with --nemesis"
+        swarm_runs = SwarmRuns(
+            system=self._system,
+            name=self._hunt.system,
+            base=self.base,
+            given=self._given,
+            open_settings=self._drawn_settings,
+            workloads=self.workloads,
+            families=self.families,
+            scenarios=self.scenarios,
+            named_faults=self._hunt.faults,
+            refusal=self._refusal,
         )
+        return swarm_runs.nth(number, first_seed, seed, folder)
 
     def _plan(self, seed: int) -> tuple[SuitePlan, list[SuiteTest]]:
         """Return the plan of the suite, and the tests of its short suite that the hunt allows."""
@@ -320,105 +282,6 @@ class Chooser:
         is_promised = not any(why_unpromised(config, name) for name in families if name not in OF_LOAD)
         return is_promised and self._refused.isdisjoint(families)
 
-    def _turns(self) -> list[_Turn]:
-        """Return the run templates that the hunt cycles through, each repeated according to its weight.
-
-        There is one for each scenario, each fault family, and each applicable entry in swarm.toml that targets a known
-        bug.
-        """
-        data = swarm()
-        general = self._for_system(swarm().general)
-        turns = [
-            _Turn(
-                name,
-                general.but(
-                    {**data.scenarios, "workloads": scenario.facts.first_choices(), "small": [scenario.facts.small]}
-                ),
-            )
-            for name, scenario in self.scenarios.items()
-            for _ in range(data.turns.get(name, 1))
-        ]
-        turns += (_Turn(name, general) for name in _weighted(self.families))
-        for recipe in (self._for_system(data.general.but(regression)) for regression in data.regressions):
-            turns += (_Turn(name, recipe) for name in self.families for _ in range(recipe.faults.get(name, 0)))
-        return turns
-
-    def _for_system(self, recipe: Recipe) -> Recipe:
-        """Adapt the candidate settings in `recipe` to the system under test.
-
-        Remove the fault triggers that the system does not support. Add longer fault intervals if its failover is slow.
-        """
-        activities = ("work", "start", *actions_of(self._system))
-        recipe = replace(recipe, during=tuple(activity for activity in recipe.during if activity in activities))
-        if not isinstance(self._system, HasStatus):
-            recipe = replace(recipe, waits=(False,), strikes=(False,))
-        # A fault lasts at least STAY_MIN of its interval. Half of the draws get an interval in which that covers a
-        # failover. A recipe for a published bug keeps its intervals.
-        if not recipe.bugs and (long_interval_s := self._info.failover_s / STAY_MIN) > max(recipe.interval):
-            recipe = replace(recipe, interval=recipe.interval + (long_interval_s,) * len(recipe.interval))
-        return recipe
-
-    def _is_promised(self, config: RunConfig, main: str) -> bool:
-        """Return whether the system claims to tolerate the scenario or family `main`, or the user asked for it."""
-        names = self.scenarios[main].families() if main in self.scenarios else [main]
-        asked = (NONE, *self._hunt.faults)
-        return main in asked or all(name in asked or not why_unpromised(config, name) for name in names)
-
-    def _settings(self, recipe: Recipe, main: str, workload: str, seed: int, random: Random) -> RunConfig:
-        """Draw the configuration of a run from a recipe, without a fault schedule. The user's values prevail."""
-        workload_instance = workloads.find(workload)({})
-        if not facets_with(Trait.EXPIRING).isdisjoint(workload_instance.facets):
-            recipe = recipe.but(swarm().expiring)
-
-        values: dict[str, Any] = {
-            key: random.choice(getattr(recipe, key)) for key in self._drawn_settings
-        } | self._given
-        if self.base.exact:
-            values |= {key: min(values[key], maximum) for key, maximum in EXACT.items() if key in self._drawn_settings}
-        if "nodes" in self._drawn_settings:
-            values["nodes"] = max(
-                values["nodes"], self._info.nodes_min, NODES_WITH_PEERS if self._info.needs_peers else 1
-            )
-        if "time_limit" in self._drawn_settings:
-            values["time_limit"] = max(values["time_limit"], 1.25 * values["interval"])
-        elif "interval" in self._drawn_settings:
-            values["interval"] = min(values["interval"], round(values["time_limit"] / INTERVALS_MIN, 3))
-        if main in self.scenarios:
-            set_by_scenario = ["op_timeout"] if self.scenarios[main].facts.op_timeout else []
-            values = {key: value for key, value in values.items() if key not in set_by_scenario or key in self._given}
-            values["nemesis"] = (main,)
-
-        offered = {**workload_instance.options, **self._system_options}
-        # The first value, which is the default, is half as likely as each other value.
-        options = {
-            name: random.choice((*offered[name], *offered[name][1:])) for name in recipe.varied if name in offered
-        }
-        options |= self._info.small if random.choice(recipe.small) else {}
-        options |= {name: value for name, value in recipe.options.items() if name in offered}
-
-        # The varieties are shuffled, and the last one of each facet wins.
-        varieties = [name.split("=") for name in self._system.facets if "=" in name]
-        facets = {
-            name: variety
-            for name, variety in random.sample(varieties, len(varieties))
-            if name in workload_instance.facets
-        }
-        values |= {"options": options | values.get("options", {}), "facets": facets | values.get("facets", {})}
-
-        config = configure(self._hunt.system, values | {"workload": workload, "seed": seed})
-        return replace(config, version=self.base.version, adapts=left_open([*self._given, "time_limit"]))
-
-    def _with_faults(self, config: RunConfig, recipe: Recipe, main: str, random: Random, folder: Path) -> RunConfig:
-        """Add faults to a run. For a fault family, draw a schedule and write it into `folder`."""
-        if main == NONE or main in self.scenarios:
-            return replace(config, nemesis=() if main == NONE else (main,))
-        candidates = [name for name in self.families if name in recipe.faults] or _weighted(self.families)
-        candidates = [name for name in candidates if name != NONE and family(name).nodes_min <= config.nodes]
-        promised = [name for name in candidates if self._is_promised(config, name)]
-        schedule = draw_faults(recipe, main, promised, config, random)
-        file = RunFolder(folder).write(f"faults/{config.seed}.json", stamped(schedule))
-        return replace(config, nemesis=tuple(families_of(schedule)), schedule=str(file))
-
 
 def _checked(info: SystemInfo, name: str) -> SystemInfo:
     """Validate the properties that a system declares about itself, and return them. Raise ContractError if invalid."""
@@ -427,8 +290,3 @@ def _checked(info: SystemInfo, name: str) -> SystemInfo:
         what = f"`survives` of the system {name} has {unknown[0]!r}, which is not a fault family"
         raise ContractError(what, f"choose from {', '.join(FAMILIES)}")
     return info
-
-
-def _weighted(names: Sequence[str]) -> list[str]:
-    """Repeat each name according to its weight in swarm.toml."""
-    return [name for name in names for _ in range(swarm().turns.get(name, 1))]

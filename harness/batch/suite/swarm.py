@@ -84,6 +84,7 @@ class Swarm(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"re
     turns: dict[str, int]
     general: Recipe
     scenarios: dict[str, Any]
+    night: dict[str, Any]
     expiring: dict[str, Any]
     regressions: list[dict[str, Any]]
 
