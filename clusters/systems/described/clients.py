@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.described.http_client import channel_class
 from kingslayer.clusters.systems.described.operations import HttpOperation, operations_of
 from kingslayer.clusters.systems.described.own import ChoicesChannel, OwnFacet, OwnTable
 from kingslayer.clusters.systems.described.ports import Port
-from kingslayer.clusters.systems.described.program import Command, ProgramChannel, Starting
+from kingslayer.clusters.systems.described.program import Command, ProgramChannel, ProgramPool
 from kingslayer.clusters.systems.described.receipts import Receipts, RenewingChannel, refusing_methods
 from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import require_known
@@ -57,7 +57,7 @@ class DescribedClients:
         self._description = description
         self._values = values
         self._addresses = addresses
-        self._starting = Starting()
+        self._pool = ProgramPool()
         self._receipts: dict[str, Receipts] = {}
         self._operations: dict[str, Mapping[str, HttpOperation]] = {}
         self._program_words: list[str] = []
@@ -129,7 +129,7 @@ class DescribedClients:
         is_reusable = description.client.reuse and not description.may_need_connection(facet)
         command = Command(argv, env, description.folder, source, is_reusable)
         open_arguments = {"node": node.name, "ip": node.ip, "nodes": self._addresses()}
-        return ProgramChannel(command, facet, open_arguments, self._starting)
+        return ProgramChannel(command, facet, open_arguments, self._pool)
 
     def _use_built_in_clients(self, speaks: str) -> None:
         """Take the client factories of the built-in system that `speaks` names, such as "etcd" or "etcd:3.5"."""

@@ -39,6 +39,12 @@ PROBE_SHARE: Final = 1 / 6
 
 A node may lose the requests of all its clients at one moment. Nobody would then see that it serves again.
 """
+IDLE_S: Final = 60.0
+"""How long a reusable program waits for its next client, such as for its node to lead again."""
+IDLE_MAX: Final = 64
+"""How many programs may wait in the pool before a client that closes kills its own. This limits their memory."""
+FACETS_WITHOUT_HOLDS: Final = frozenset({"register", "transactions", "membership", "log", "status"})
+"""The facets whose clients leave nothing on the server that a library might give back when it disconnects."""
 NEXT_S: Final = 0.02
 """How long a client program may block in one `next` request, which polls a stream such as a watch."""
 LAST_WORDS_S: Final = 0.5
@@ -58,7 +64,7 @@ class Command(NamedTuple):
         env: additional environment variables.
         folder: its working directory.
         source: the file and the key that describe it, for messages.
-        is_reusable: whether a process may serve the next client after an operation of unknown outcome.
+        is_reusable: whether a process may serve the next client of its node and facet.
     """
 
     argv: Sequence[str]
@@ -151,11 +157,12 @@ class Conversation:
 class _Process(LineProgram):
     """A running client program. If it exits or violates the protocol, its requests raise ContractError."""
 
-    def __init__(self, command: Command, first_request: bytes) -> None:
+    def __init__(self, command: Command, open_request: bytes) -> None:
         super().__init__(command.argv, command.folder, command.env, exit_s=LAST_WORDS_S, line_bytes_max=LINE_BYTES_MAX)
-        self._source = command.source
+        self.command = command
+        self.open_request = open_request
         self.conversation = Conversation(self.write, self._abort)
-        self.conversation.send(first_request)
+        self.conversation.send(open_request)
         self.has_served = False
         self._deadline: asyncio.TimerHandle | None = None
 
@@ -166,11 +173,12 @@ class _Process(LineProgram):
     def kill(self) -> None:
         """Kill the program. A pending request gets an unknown outcome, because it may have reached the server."""
         self.conversation.fail(Indefinite("the client was closed"))
+        _waiting.pop(self, None)
         super().kill()
 
     def _abort(self, what: str, hint: str) -> None:
         """Kill a program that violated the protocol, and make its requests raise ContractError."""
-        self.conversation.fail(ContractError(f"{self._source} {what}", hint))
+        self.conversation.fail(ContractError(f"{self.command.source} {what}", hint))
         self.kill()
 
     def _on_line(self, line: bytes) -> None:
@@ -200,19 +208,19 @@ class _Process(LineProgram):
         self._abort(how, hint)
 
 
-class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
-    """A pool of client programs that were still connecting when their caller gave up, keyed by the `open` request.
+class ProgramPool:
+    """The client programs that have no client, by their `open` request. The next client takes one over.
 
-    The next client takes one over. Otherwise a program that starts slowly, as on a JVM, would never get to work, and
-    the clients of a dead node would start processes all the time. A reusable program also waits here after an
-    operation of unknown outcome.
+    A program waits here if it was still connecting when its caller gave up. Otherwise a program that starts slowly, as
+    on a JVM, would never get to work, and the clients of a dead node would start processes all the time. A reusable
+    program also waits here after its client was closed, and may then serve the next run on the same nodes.
 
     The pool also starts the programs, one per CPU at a time. The import of an SDK can take a second of CPU time, and
     twenty of them at once would starve the server. That causes timeouts, and each timeout starts a program again.
     """
 
     def __init__(self) -> None:
-        super().__init__()
+        self._started_for: set[bytes] = set()
         self._loading: dict[_Process, float] = {}
         self._load_s = LOAD_MAX_S
         self._next_probe_s: dict[bytes, float] = {}
@@ -230,6 +238,7 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
             with _held_back("other client programs were still starting"):
                 await asyncio.sleep(NEXT_S)
         process = _Process(command, request)
+        self._started_for.add(request)
         self._loading[process] = time.monotonic()
         return process
 
@@ -240,18 +249,25 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
             # From now on, a program counts as loading for at most twice the fastest start that was seen.
             self._load_s = min(self._load_s, 2 * (time.monotonic() - started_s))
 
-    def leave(self, request: bytes, process: _Process) -> None:
-        """Add a program to the pool, and kill it unless it is taken within OPEN_S."""
-        self.setdefault(request, []).append((process, asyncio.get_running_loop().call_later(OPEN_S, process.kill)))
+    @property
+    def is_full(self) -> bool:
+        """Whether IDLE_MAX programs wait."""
+        return len(_waiting) >= IDLE_MAX
 
-    def leave_after_use(self, request: bytes, process: _Process) -> None:
-        """Add a program whose last operation has an unknown outcome, and limit the time for its answer."""
+    def leave(self, process: _Process, within_s: float) -> None:
+        """Add a program to the pool, and kill it unless it is taken in time."""
+        if not process.is_over:
+            _waiting[process] = _Waiting(self, asyncio.get_running_loop().call_later(within_s, process.kill))
+
+    def leave_after_use(self, process: _Process) -> None:
+        """Add the program of a closed client. If an operation is pending, limit the time for its answer."""
         # The flag tells the next `open` that the program's last answer belongs to an operation.
         process.has_served = True
-        self.leave(request, process)
+        self.leave(process, OPEN_S if process.conversation.is_uncertain else IDLE_S)
         if not process.conversation.is_pending:
             return
 
+        request = process.open_request
         now_s = time.monotonic()
         if now_s < self._next_probe_s.get(request, now_s):
             process.kill_unless_answered(LATE_S)
@@ -259,15 +275,44 @@ class Starting(dict[bytes, list[tuple[_Process, asyncio.TimerHandle]]]):
             self._next_probe_s[request] = now_s + LATE_S
             process.kill_unless_answered(PROBE_SHARE * LATE_S)
 
-    def take(self, request: bytes) -> _Process | None:
-        """Remove and return a live program that was sent this `open` request, if there is one."""
-        waiting = self.get(request, [])
-        while waiting:
-            process, expiry = waiting.pop(0)
-            expiry.cancel()
-            if not process.is_over:
-                return process
-        return None
+    def take(self, command: Command, request: bytes) -> _Process | None:
+        """Remove and return a live program that was sent this `open` request. One that is not busy comes first."""
+        candidates = [
+            process
+            for process in _waiting
+            if (process.command, process.open_request) == (command, request) and self._may_take(process)
+        ]
+        if not candidates:
+            return None
+
+        process = min(candidates, key=lambda candidate: candidate.conversation.is_pending)
+        waiting = _waiting.pop(process)
+        waiting.expiry.cancel()
+        if waiting.pool is not self:
+            process.has_served = True  # even if it has only connected, its server is gone
+        return process
+
+    def _may_take(self, process: _Process) -> bool:
+        """Return whether a waiting program may serve a client of this run."""
+        if process.is_over or process.life.get_loop() is not asyncio.get_running_loop():
+            return False
+        if _waiting[process].pool is self:
+            return True
+
+        # A program may prepare its server when it starts, such as by creating a table. So each run starts one itself.
+        has_started_one = process.open_request in self._started_for
+        return has_started_one and process.command.is_reusable and not process.conversation.is_uncertain
+
+
+class _Waiting(NamedTuple):
+    """The pool in which a program was left, and the timer that kills the program."""
+
+    pool: ProgramPool
+    expiry: asyncio.TimerHandle
+
+
+_waiting: Final[dict[_Process, _Waiting]] = {}
+"""The programs of all pools, oldest first. Each run has a new System and pool, but may have the same nodes and loop."""
 
 
 class ProgramChannel:
@@ -275,29 +320,30 @@ class ProgramChannel:
 
     Args:
         node: the arguments of the `open` request.
-        starting: the pool of programs that are still connecting, which all clients of the system share.
+        pool: is shared by all clients of the system.
     """
 
-    def __init__(self, command: Command, facet: str, node: Mapping[str, Any], starting: Starting) -> None:
+    def __init__(self, command: Command, facet: str, node: Mapping[str, Any], pool: ProgramPool) -> None:
         self.source = command.source
         self._command = command
         self._facet = facet
         self._node = node
-        self._starting = starting
+        self._pool = pool
         self._process: _Process | None = None
+        self._may_hold = False
 
     async def open(self) -> None:
         """Start the program, and let it connect."""
         request = request_line(self._facet, "open", self._node)
-        pooled = self._starting.take(request)
-        process = pooled or await self._starting.start(self._command, request)
+        pooled = self._pool.take(self._command, request)
+        process = pooled or await self._pool.start(self._command, request)
         try:
             await process.started()
             if process.has_served:
                 with _held_back("the client program was still busy with an earlier request"):
                     await process.conversation.wait_idle()
             answer = await process.conversation.answer()
-            self._starting.has_answered(process)
+            self._pool.has_answered(process)
             # A program from the pool may have answered an old operation, or have failed to connect a while ago.
             if pooled and (process.has_served or answer.type != "ok"):
                 process.has_served = False  # from now on, its last answer is one to `open`
@@ -316,17 +362,19 @@ class ProgramChannel:
         finally:
             if self._process is None:
                 # It has not connected, or the caller has given up. The next client takes over the process.
-                self._starting.leave(request, process)
+                self._pool.leave(process, OPEN_S)
 
     async def close(self) -> None:
-        """Kill the program, or leave a reusable one to the next client after an operation of unknown outcome."""
+        """Kill the program, or leave a reusable one to the next client."""
         process = self._process
         self._process = None
         if process is None:
             return
 
-        if self._command.is_reusable and process.conversation.is_uncertain:
-            self._starting.leave_after_use(request_line(self._facet, "open", self._node), process)
+        # The next `open` closes the old connection, and a library may then release what the closed client held.
+        is_worth_keeping = not (self._may_hold or self._pool.is_full)
+        if self._command.is_reusable and (process.conversation.is_uncertain or is_worth_keeping):
+            self._pool.leave_after_use(process)
         else:
             process.kill()  # a graceful shutdown could release a lock without the history recording it
             await asyncio.wait([process.life])
@@ -373,8 +421,12 @@ class ProgramChannel:
             raise NotSent("not sent: the client program is not running")
         line = request_line(self._facet, name, arguments)
         record_exchange("request", line)
+        may_have_held = self._may_hold
+        self._may_hold = self._facet not in FACETS_WITHOUT_HOLDS
         answer = await self._process.conversation.ask(line)
         record_exchange("answer", answer)
+        if answer.type in ("fail", "not_leader"):
+            self._may_hold = may_have_held
         return result_of(answer)
 
 

@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -308,6 +309,82 @@ def test_a_reusable_program_outlives_a_timeout(keys, processes, tmp_path, monkey
     asyncio.run(main())
     assert len((tmp_path / "pids").read_text().split()) == processes
     assert (tmp_path / "heard").read_text().count('"open"') == 2
+
+
+ANSWERS = """echo $$ >> pids
+while read -r line; do
+  echo "$line" >> heard
+  case $line in
+    *follower*) echo '{"type": "not_leader"}';;
+    *unknown*) echo '{"type": "info"}';;
+    *) echo '{"type": "ok", "value": {"id": "1"}}';;
+  esac
+done"""
+REUSES = "reuse = true\n[client.lock]\nhas = []\nends = 'ttl'"
+
+
+def new_run(folder: Path, keys: str = REUSES):
+    """Return the facets of a new System, as each run has one."""
+    (folder / "client").write_text(ANSWERS)
+    return described(folder, f"[client]\nprogram = 'sh client'\nfacets = ['register', 'lock']\n{keys}").facets
+
+
+async def serve(make, call, clients=1):
+    """Open some clients at once, let each make one call, and close them."""
+    opened = [make(NODES[0], {}) for _ in range(clients)]
+    for client in opened:
+        await client.open()
+    for client in opened:
+        with suppress(NotLeader, Indefinite):
+            await call(client)
+        await client.close()
+
+
+def starts(folder: Path) -> int:
+    return len((folder / "pids").read_text().split())
+
+
+@pytest.mark.parametrize(
+    ("keys", "facet", "call", "processes"),
+    [
+        pytest.param(REUSES, "register", lambda client: client.read("k"), 1, id="read"),
+        pytest.param("", "register", lambda client: client.read("k"), 2, id="without reuse"),
+        pytest.param(REUSES, "lock", lambda client: client.acquire("follower", 1), 1, id="redirected"),
+        pytest.param(REUSES, "lock", lambda client: client.acquire("k", 1), 2, id="granted"),
+    ],
+)
+def test_a_reusable_program_serves_the_next_client_unless_it_may_hold_something(keys, facet, call, processes, tmp_path):
+    async def main():
+        make = new_run(tmp_path, keys)[facet]
+        await serve(make, call)
+        await serve(make, call)
+
+    asyncio.run(main())
+    assert starts(tmp_path) == processes
+    assert (tmp_path / "heard").read_text().count('"open"') == 2
+    assert living(tmp_path) == []
+
+
+@pytest.mark.parametrize(("key", "processes"), [("k", 3 + 1), ("unknown", 3 + 3)])
+def test_the_next_run_starts_one_program_and_takes_over_those_with_known_outcomes(key, processes, tmp_path):
+    async def main():
+        for _ in range(2):
+            await serve(new_run(tmp_path)["register"], lambda client: client.read(key), clients=3)
+
+    asyncio.run(main())
+    assert starts(tmp_path) == processes
+    assert (tmp_path / "heard").read_text().count('"open"') == 6
+    assert living(tmp_path) == []
+
+
+def test_a_full_pool_keeps_no_further_program(tmp_path, monkeypatch):
+    monkeypatch.setattr(program, "IDLE_MAX", 2)
+
+    async def main():
+        await serve(new_run(tmp_path)["register"], lambda client: client.read("k"), clients=3)
+        assert len(living(tmp_path)) == 2
+
+    asyncio.run(main())
 
 
 def test_a_reusable_program_that_never_answers_is_replaced(tmp_path, monkeypatch):
