@@ -10,7 +10,7 @@ from collections.abc import Collection
 from functools import partial
 
 from kingslayer.clusters.agent import processes as linux
-from kingslayer.platforms import IS_LINUX, processes
+from kingslayer.platforms import IS_LINUX
 
 PR_SET_DUMPABLE = 4
 
@@ -37,7 +37,7 @@ def forbid_core_dump() -> None:
 
 def below(root: int) -> list[int]:
     """Return the pids of all processes below a supervisor, each after its parent."""
-    return linux.below(root) if IS_LINUX else list(_family(root))
+    return linux.below(root) if IS_LINUX else list(_stopped_by_pid(root))
 
 
 def signal_below(root: int, number: int, spared: Collection[int] = ()) -> set[int]:
@@ -49,7 +49,7 @@ def state_below(root: int) -> str:
     """Return running, paused or dead: the state of all processes below a supervisor together."""
     if IS_LINUX:
         return linux.state_of(linux.below(root))
-    stopped = [process.is_stopped for process in _family(root).values()]
+    stopped = _stopped_by_pid(root).values()
     if not stopped:
         return "dead"
     if all(stopped):
@@ -57,9 +57,12 @@ def state_below(root: int) -> str:
     return "running"
 
 
-def _family(root: int) -> dict[int, processes.Process]:
-    """Search for the processes below a supervisor, and return them by pid."""
-    return {pid: process for pid, process in processes.family(_mark(root), root, [root]).items() if pid != root}
+def _stopped_by_pid(root: int) -> dict[int, bool]:
+    """Search for the processes below a supervisor, and return whether each is stopped."""
+    from kingslayer.platforms import processes  # on Linux, this import would be a quarter of a supervisor's start
+
+    family = processes.family(_mark(root), root, [root])
+    return {pid: process.is_stopped for pid, process in family.items() if pid != root}
 
 
 def _mark(root: int) -> str:
