@@ -1,0 +1,1 @@
+"""The project that night_cpu.py tests."""
