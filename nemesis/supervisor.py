@@ -49,10 +49,11 @@ class Supervisor:
         self._started = started
         self._servers: dict[str, _Server] = defaultdict(_Server)
 
-    async def watch(self, name: str, is_over: Callable[[], bool]) -> None:
-        """Keep one node's server running."""
-        while not is_over():
-            await self._revive(name)
+    async def watch(self, name: str, is_resting: Callable[[], bool]) -> None:
+        """Keep one node's server running, until this is cancelled."""
+        while True:
+            if not is_resting():
+                await self._revive(name)
             await asyncio.sleep(POLL_S)
 
     async def revive(self, names: Collection[str]) -> list[str]:

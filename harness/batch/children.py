@@ -66,8 +66,10 @@ class Child:
         folder, scratch_fds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]  # COMMAND replaces the program's name
         options_end = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
-        adapt = ["--adapt", ",".join(config.adapts)] if config.adapts else []
-        argv = [*COMMAND, *words[:options_end], *adapt, "--store", folder, "--json", *words[options_end:]]
+        hidden = ["--adapt", ",".join(config.adapts)] if config.adapts else []
+        if config.own_crash:
+            hidden.append(f"--own-crash={config.own_crash}")
+        argv = [*COMMAND, *words[:options_end], *hidden, "--store", folder, "--json", *words[options_end:]]
 
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(

@@ -160,8 +160,9 @@ class Repetition:
     def begin_run(self) -> RunConfig:
         """Return the configuration of the next run. A deterministic run would tell nothing new with the same seed."""
         config = self.config
-        if self.case.bug.cause and config.subject == CLUSTER and not is_simulated(config):
-            config = replace(config, own_crash=self.case.bug.cause)
+        cause = self.case.bug.cause
+        if cause and cause.isprintable() and config.subject == CLUSTER and not (config.exact or is_simulated(config)):
+            config = replace(config, own_crash=cause)
         if config.exact or is_simulated(config):
             used = {run.seed for run in self.running} | {outcome.config.seed for outcome in self.outcomes}
             config = replace(config, seed=next(seed for seed in itertools.count(config.seed) if seed not in used))

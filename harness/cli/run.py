@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 @options.STORE
 @options.AS_JSON
 @click.option("--adapt", hidden=True, help="For the runs of a batch: the keys whose given values may still adapt.")
+@click.option("--own-crash", hidden=True, help="For the runs of a case: the cause of the crash at which faults end.")
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
 
@@ -87,6 +88,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     console = output.Console(as_json=as_json)
     adaptable = [key for key in _untyped() if key != "time_limit" or seconds is None]
     chosen = replace(chosen, adapts=(*adaptable, *split_names(flags["adapt"] or "")))
+    if flags["own_crash"]:
+        chosen = replace(chosen, own_crash=flags["own_crash"])
 
     if seeds is None:
         return _concluded(session.run(chosen, store, console), as_json=as_json)

@@ -76,6 +76,9 @@ def read_described(path: Path) -> object:
     """Return the system of a description, after adding the tables that a page leaves out."""
     usual = {"server": 'start = "x {version}"\nready = 1', "client": 'speaks = "etcd"\nport = 1'}
     text = path.read_text()
+    if "record =" in text:
+        text = f'fencing = true\n{text}\n[services.db]\nsystem = "postgres"'
+        usual["server"] += '\nwork_lines = ["x"]'
     if "[client." in text:
         usual["client"] = "port = 1"
     if "work_lines" in text:  # such nodes need no clients
@@ -92,6 +95,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "finding": read_known,
     "services": read_described,
     "faults": read_described,
+    "lease": read_described,
     **dict.fromkeys(("server", "client", "status", "members", "digest", "actions", "upgrade", "files"), read_described),
 }
 """Of the TOML files that are no schedules, by the name of their tables."""

@@ -351,10 +351,7 @@ class Cluster:
         Raises:
             HarnessError: no server process was started, or the System's own code fails.
         """
-        if not self.services:
-            await self._start(name)
-            return
-        # A server may exit for its store at any time, so a heal and the supervisor may both find it dead.
+        # A server may end at any time, so a heal and the supervisor may both find it dead.
         async with self._starting[name]:
             if await self.machines[name].state() == "dead":
                 await self._start(name)

@@ -210,11 +210,13 @@ class ClusterSubject(WorkloadSubject):
             return []
         self.faults.supervisor = supervisor
 
-        def is_over() -> bool:
-            # The last phase starts dead servers itself. But one may notice the loss of its store only after that.
-            return self._have_clients_stopped and not self._cluster.services
+        def is_resting() -> bool:
+            # The wait for the nodes' recovery starts dead servers itself, and its diagnosis counts these starts.
+            # But a server may notice the loss of its store only after that wait.
+            awaits_recovery = self._have_clients_stopped and self.late_nodes != []
+            return awaits_recovery and not self._cluster.services
 
-        return [supervisor.watch(name, is_over) for name in self._cluster.names]
+        return [supervisor.watch(name, is_resting) for name in self._cluster.names]
 
     async def _poll_status(self, name: str, recorder: Recorder) -> None:
         """Poll and record a node's status, and pass it to the faults that wait for an event such as an election."""

@@ -1,0 +1,43 @@
+"""A batch does not pass if a known bug has stopped most of its faults."""
+
+import pytest
+
+from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results.formats import text
+from kingslayer.harness.batch.results.results import results_of
+from kingslayer.harness.findings.known import Known
+from kingslayer.history.verdict import Anomaly, FaultOutcome, Summary
+from kingslayer.options.config import RunConfig
+from tests.wording import gives
+
+KNOWN = [Known(system="memory", version="1", kind="server crashed")]
+
+
+def outcome(seed, injected, stopped=None):
+    config = RunConfig(system="memory", version="1", nemesis=("pause",), seed=seed)
+    faults = (FaultOutcome("pause", True),) * injected
+    if stopped is None:
+        return Outcome(config, Summary(verdict="valid", faults=faults))
+    crash = Anomaly(checker="server ends", kind="server crashed", summary="")
+    store = f"runs/{seed}"
+    return Outcome(
+        config, Summary(verdict="invalid", anomalies=(crash,), faults=faults, store=store, stopped_faults=stopped)
+    )
+
+
+def results(*outcomes):
+    sightings = [seen for run in outcomes for seen in run.sightings(KNOWN)]
+    verdicts = [run.summary.verdict for run in outcomes]
+    ended = {"seconds": 1, "is_finished": True, "untested": (), "replayed": (), "tried": ()}
+    return results_of(outcomes, sightings, KNOWN, verdicts=verdicts, **ended)
+
+
+def test_a_night_says_how_many_faults_a_known_bug_has_stopped():
+    night = results(outcome(1, injected=1, stopped=3))
+    assert night.exit_code == 4
+    assert gives(text(night), "known bug", "3 of 4")
+
+
+@pytest.mark.parametrize("runs", [[(4, 0)], [(2, 2)], [(1, 3), (4, None)]])
+def test_it_passes_if_half_of_its_faults_were_injected(runs):
+    assert results(*(outcome(seed, *run) for seed, run in enumerate(runs))).exit_code == 0

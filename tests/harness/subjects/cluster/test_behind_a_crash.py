@@ -1,0 +1,43 @@
+"""A server that crashes starts again, and the faults go on."""
+
+import json
+import shutil
+
+import pytest
+
+from benchmarks.generated.behind_a_crash import SOURCE
+from tests.clusters.systems.described.test_described import kingslayer
+from tests.support.real.judged import judged
+
+pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+
+RUN = ("kingslayer.toml", "--nodes=1", "--backend=netns", "--rate=30", "--concurrency=4", "--seed=1")
+PAUSE = '[[fault]]\nkind = "pause"\nat = {}\nlasts = 1.2\nparams = {{ target = "one", nodes = ["n1"] }}\n'
+
+
+@pytest.fixture
+def folder(tmp_path):
+    shutil.copy(SOURCE / "crashing_store.py", tmp_path)
+    shutil.copy(SOURCE / "crashing_store.toml", tmp_path / "kingslayer.toml")
+    (tmp_path / "faults.toml").write_text("".join(PAUSE.format(at_s) for at_s in (1, 4.5, 8, 11.5)))
+    return tmp_path
+
+
+def invalid(folder, *options):
+    return judged(folder, *RUN, "--nemesis=faults.toml", *options, limit_s=16, verdicts=["invalid"]).summary
+
+
+def test_a_quiet_bug_is_found_behind_a_crash_whose_replay_ends_at_it(folder):
+    summary = invalid(folder, "--option=loud=after-pause", "--option=quiet=drops-writes")
+    kinds = [anomaly["kind"] for anomaly in summary["anomalies"]]
+    assert {"failed assertion", "stale read"} <= {*kinds}
+    assert [fault["verified"] for fault in summary["faults"]] == [True] * 4
+
+    number = kinds.index("failed assertion") + 1
+    done = kingslayer(folder, "replay", summary["store"], f"--anomaly={number}")
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert len(json.loads((folder / "store/latest/verdict.json").read_text())["faults"]) == 1
+
+
+def test_a_run_counts_the_faults_that_a_crash_loop_has_stopped(folder):
+    assert invalid(folder, "--option=loud=for-good")["stopped_faults"] == 3

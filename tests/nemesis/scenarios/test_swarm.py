@@ -1,0 +1,50 @@
+"""The faults of swarm runs, and the settings that a cluster draws, as data."""
+
+from collections import Counter
+
+from kingslayer.api.system_info import SystemInfo
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.scenarios import shipped
+from kingslayer.nemesis.scenarios.mix import ABSENCES
+from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
+from kingslayer.options.config import RunConfig
+
+SEEDS = range(40)
+
+
+def planned(seed, missing=(), nodes=3, failover_s=1.0):
+    config = RunConfig(system="any", nodes=nodes, nemesis=("swarm",), seed=seed, time_limit_s=40)
+    return plan_run(config, missing, failover_s=failover_s)
+
+
+def test_each_run_has_a_subset_of_the_families_and_all_have_their_turn():
+    subsets = [set(families_of(planned(seed))) for seed in SEEDS]
+    assert set().union(*subsets) == set(shipped("swarm").families())
+    assert all(not subset.isdisjoint(ABSENCES) for subset in subsets)
+    assert all(len(subset) < len(shipped("swarm").families()) for subset in subsets)
+
+
+def test_kills_of_all_nodes_and_full_disks_find_room():
+    steps = [step for seed in SEEDS for step in planned(seed).steps]
+    assert any((step.kind, step.params.get("target")) == ("kill", "all") for step in steps)
+    assert any(step.params.get("trouble") == "full" for step in steps)
+
+
+def test_the_plan_after_the_measurements_needs_no_further_family():
+    for seed in SEEDS:
+        drafted = set(families_of(planned(seed)))
+        assert set(families_of(planned(seed, FAMILIES.keys() - drafted, failover_s=3))) <= drafted
+
+
+def test_a_single_server_gets_the_faults_that_it_can_have():
+    kinds = {step.kind for seed in SEEDS for step in planned(seed, nodes=1).steps}
+    assert {"kill", "pause"} <= kinds
+    assert "partition" not in kinds
+
+
+def test_each_seed_draws_one_of_the_small_values_and_repeats_it():
+    info = SystemInfo(small={"snapshots": ("10", "100"), "timeout": "50ms"})
+    drawn = [info.drawn_small(seed) for seed in SEEDS]
+    assert Counter(values["snapshots"] for values in drawn).keys() == {"10", "100"}
+    assert {values["timeout"] for values in drawn} == {"50ms"}
+    assert drawn == [info.drawn_small(seed) for seed in SEEDS]
