@@ -1,7 +1,7 @@
 """The table of excuses: the faults and declarations that make a symptom no anomaly.
 
 A checker describes what it saw as a Symptom, and this table may excuse it. A fault excuses only the nodes that it hit.
-docs/reference-verdicts.md lists the table.
+docs/reference/checks.md lists the table.
 
 Checkers also allow for faults by their own rules, which are not in this table. For example, a lease may expire late
 after a fault or a stall. Each checker's docstring has these rules under "Why it is sound".

@@ -171,7 +171,7 @@ class Family:
         if self.role:
             return "it applies only to tests of a library or a job queue"
         if not self.concerns(system):
-            return "it needs a shared service, such as a database: see `kingslayer docs how-to-describe`"
+            return "it needs a shared service, such as a database: see `kingslayer docs describe`"
 
         fault = self.service_survives
         if fault and not any(fault in survived for survived in services_of(system).values()):

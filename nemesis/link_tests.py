@@ -29,8 +29,7 @@ SPREAD_SHARE_MIN: Final = 0.8
 """A bandwidth limit counts as verified if a burst takes at least this fraction of its computed time."""
 
 HINT = (
-    "the nodes' kernel may lack a module that this fault needs (xt_NFQUEUE, xt_statistic): "
-    "see `kingslayer docs nemeses`"
+    "the nodes' kernel may lack a module that this fault needs (xt_NFQUEUE, xt_statistic): see `kingslayer docs faults`"
 )
 
 DirectedLink = tuple[str, str]

@@ -1,4 +1,4 @@
-"""Measure how soon the general workloads find each deliberate bug, and write docs/bugs.md.
+"""Measure how soon the general workloads find each deliberate bug, and write docs/reference/bugs.md.
 
     python -m benchmarks.attacks.bugs [BUG …]
 
@@ -39,7 +39,7 @@ from tests.harness.silent import Silent
 
 SEARCHES: Final = 5
 JOBS: Final = 2
-PAGE: Final = Path(__file__).parents[2] / "docs" / "bugs.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference/bugs.md"
 
 MEASURED: Final = Path(__file__).with_suffix(".jsonl")
 """One line for each bug of each target: how many searches found it, their median time, and the anomalies."""

@@ -72,7 +72,7 @@ def measure(backend, seed, bug):
 
 
 def section():
-    """Return the part of docs/bugs.md about the suite."""
+    """Return the part of docs/reference/bugs.md about the suite."""
     cells = {(each["backend"], each["seed"], each["bug"]): each["test"].partition("[")[2][:-1] for each in measured()}
     passes = [*dict.fromkeys(key[:2] for key in cells)]
     rows = [["bug", *(f"{backend}, seed {seed}" for backend, seed in passes)], ["---"] * (len(passes) + 1)]

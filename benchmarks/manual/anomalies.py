@@ -1,7 +1,7 @@
 """Write docs/anomalies/, one page with a picture for each kind of anomaly: python -m benchmarks.manual.anomalies
 
 The real checkers judge a small history of each kind, and the code of the report draws what they find. The histories are
-the examples of docs/reference-models.md, and those of workloads in anomalies.jsonl.
+the examples of docs/reference/models.md, and those of workloads in anomalies.jsonl.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def _page(name: str, file: str, anomaly: AnomalyView) -> str:
         f"![The operations of the example on a time axis]({file}.svg)",
         "\n".join(fill(f"- {reason}", "  ") for reason in anomaly.circle),
         fill(f"**A usual cause:** {kinds()[name].cause}"),
-        "[I got INVALID, now what?](../verdicts.md#i-got-invalid) · [All anomalies](README.md)",
+        "[I got INVALID, now what?](../guides/verdicts.md#i-got-invalid) · [All anomalies](README.md)",
     ]
     return "\n\n".join([*filter(None, parts), MADE])
 

@@ -115,7 +115,7 @@ def answer(completion: Op | None) -> Op | None:
 def unreadable(op: Op, expected: str) -> HistoryError:
     """Return the error that says that the value of an event is not what a model expects, such as "a list"."""
     message = f"event {op.index}: the value of {op.f} is {json.dumps(op.value)}, but must be {expected}"
-    return HistoryError(message, "`kingslayer docs reference-models` shows the values of each model's operations")
+    return HistoryError(message, "`kingslayer docs models` shows the values of each model's operations")
 
 
 forwarding.restore(__name__)

@@ -1,6 +1,6 @@
 """Removes what killed runs have left: containers and networks of the backend `docker`, and folders.
 
-docs/decisions.md says how killed runs and active ones are told apart.
+docs/explanation/decisions.md says how killed runs and active ones are told apart.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 //! A client program for kingslayer's coordinator, with Rust's standard library only: `client IP:PORT`.
 //!
-//! It reads one request from each line of stdin, and prints one answer; see docs/reference-client-program.md.
+//! It reads one request from each line of stdin, and prints one answer; see docs/reference/client-programs.md.
 //! Yours would call your own client library where this one has `Node::send`.
 
 use std::collections::HashMap;

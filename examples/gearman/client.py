@@ -1,4 +1,4 @@
-"""A client program for Gearman's background jobs. `kingslayer docs reference-client-program` describes the protocol."""
+"""A client program for Gearman's background jobs. `kingslayer docs client-programs` describes the protocol."""
 
 import json
 import socket

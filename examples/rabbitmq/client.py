@@ -1,4 +1,4 @@
-"""A client program for one quorum queue. `kingslayer docs reference-client-program` describes the protocol."""
+"""A client program for one quorum queue. `kingslayer docs client-programs` describes the protocol."""
 
 import json
 import sys

@@ -25,7 +25,7 @@ from kingslayer.options.config import RunConfig
 TELL_EVERY: Final = 10
 UNREPEATABLE: Final = (
     "the system is not deterministic; look for behaviour that the seed does not control, such as iteration over a "
-    "set (`kingslayer docs how-to-simulate`)"
+    "set (`kingslayer docs simulator`)"
 )
 
 

@@ -62,7 +62,7 @@ def shrink(
     to reproduce the anomaly. Finally it saves the reduced run as a case, a TOML file that pytest runs.
 
     If the anomaly cannot be reproduced, the case has the whole run, and the exit code is 3. If you press Ctrl-C, the
-    command writes a test for the best reproduction so far. See `kingslayer docs how-to-shrink`.
+    command writes a test for the best reproduction so far. See `kingslayer docs cases`.
 
     \b
     Example:
@@ -129,7 +129,7 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
 
     The mark is the line `known = "LINK"` in the bug's regression case. A bug without a case gets one, and the bug of a
     script is shrunk at once. A known bug does not fail later nights and sessions, and other bugs still do. See
-    `kingslayer docs how-to-fix`.
+    `kingslayer docs fix`.
     """
     from msgspec.structs import replace
 

@@ -69,7 +69,7 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     SYSTEM is the software to test, such as etcd or etcd:3.5.1. `kingslayer run --help` lists the other forms.
 
     If you give a setting such as --nodes or --rate, every run uses your value instead of a random one. To resume an
-    interrupted hunt, run the same command again. See `kingslayer docs how-to-hunt`.
+    interrupted hunt, run the same command again. See `kingslayer docs hunts`.
 
     \b
     Examples:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 import click
@@ -11,13 +11,59 @@ from kingslayer import release
 from kingslayer.text.terminal import say
 
 FIRST_PAGE: Final = "getting-started"
+PARTS: Final = {
+    "start": "Start",
+    "guides": "Guides",
+    "explanation": "Explanation",
+    "reference": "Reference",
+    "addons": "Add-ons",
+    "docs": "The project",
+}
+"""The title of each folder of the manual, in the order of reading."""
 MERGED: Final = {
+    "examples-libraries": "library-examples",
+    "how-to-binary": "builds",
+    "how-to-ci": "ci",
+    "how-to-containers": "containers",
+    "how-to-describe": "describe",
     "how-to-docker-desktop": "platforms",
+    "how-to-exact": "exact",
+    "how-to-experiment": "experiment",
+    "how-to-extend": "extend",
+    "how-to-fix": "fix",
+    "how-to-functions": "libraries",
+    "how-to-hunt": "hunts",
+    "how-to-import": "histories",
     "how-to-invalid": "verdicts",
-    "how-to-jobs": "how-to-functions",
-    "how-to-model": "how-to-import",
-    "how-to-night": "how-to-hunt",
-    "how-to-services": "how-to-describe",
+    "how-to-jobs": "libraries",
+    "how-to-logs": "logs",
+    "how-to-maelstrom": "maelstrom",
+    "how-to-model": "histories",
+    "how-to-night": "hunts",
+    "how-to-orchestrator": "orchestrator",
+    "how-to-own-system": "python-systems",
+    "how-to-programs": "library-programs",
+    "how-to-pytest": "pytest",
+    "how-to-replicated": "replicated",
+    "how-to-schedule": "schedules",
+    "how-to-serve": "serve",
+    "how-to-services": "describe",
+    "how-to-shrink": "cases",
+    "how-to-simulate": "simulator",
+    "how-to-ssh": "ssh",
+    "nemeses": "faults",
+    "reference": "commands",
+    "reference-client-program": "client-programs",
+    "reference-description": "description",
+    "reference-events": "events",
+    "reference-features": "features",
+    "reference-models": "models",
+    "reference-operations": "operations",
+    "reference-primitives": "primitives",
+    "reference-suite": "suite",
+    "reference-systems": "systems",
+    "reference-verdicts": "checks",
+    "reference-workloads": "workloads",
     "team-service": "team",
     "walkthrough": "tutorial",
 }
@@ -28,7 +74,28 @@ def pages() -> dict[str, Path]:
     """Return the pages of the manual by name. A wheel has them in the package, and a clone beside src."""
     package = Path(release.__file__).parent
     folder = package / "docs" if (package / "docs").is_dir() else package.parents[1] / "docs"
-    return {path.relative_to(folder).with_suffix("").as_posix(): path for path in sorted(folder.rglob("*.md"))}
+    by_name = {path.stem: path for path in sorted(folder.rglob("*.md"))}
+    by_name["anomalies"] = by_name.pop("README")
+    return by_name
+
+
+def _list_pages(by_name: dict[str, Path]) -> None:
+    """Print the name and the title of each page, part by part. The index of the anomalies stands for their pages."""
+    first_page_first = {FIRST_PAGE: by_name[FIRST_PAGE]} | by_name
+    for folder, part in PARTS.items():
+        say(f"{part}:")
+        for name, path in first_page_first.items():
+            if path.parent.name == folder or (name, folder) == ("anomalies", "reference"):
+                title = path.read_text("utf-8").splitlines()[0].lstrip("# ")
+                say(f"  {name:20}{title}")
+
+
+def _name_of(target: str) -> str:
+    """Return the name of the page that a user's word, or the target of a link, stands for."""
+    path = PurePosixPath(target.partition("#")[0].removesuffix(".md"))
+    if path.parts[-2:] == ("anomalies", "README"):
+        return "anomalies"
+    return MERGED.get(path.name, path.name)
 
 
 @click.command("docs")
@@ -42,13 +109,8 @@ def docs(page: str | None) -> None:
 
     by_name = pages()
     if page is None:
-        first_page_first = {FIRST_PAGE: by_name[FIRST_PAGE]} | by_name
-        for name, path in first_page_first.items():
-            if "/" not in name or path.stem == "README":
-                title = path.read_text("utf-8").splitlines()[0].lstrip("# ")
-                say(f"{name:26}{title}")
+        _list_pages(by_name)
         return
-    name = page.partition("#")[0].removeprefix("../").removeprefix("docs/").removesuffix(".md")
-    if not (page_file := by_name.get(MERGED.get(name, name)) or by_name.get(f"anomalies/{name}")):
+    if not (page_file := by_name.get(_name_of(page))):
         raise UsageError(f"the manual has no page {page!r}", "`kingslayer docs` lists the pages")
     say(page_file.read_text("utf-8").rstrip())

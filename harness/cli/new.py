@@ -53,7 +53,7 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
     if program and kind not in ("lock", "tasks"):
         raise UsageError(
             "--program needs --kind lock or --kind tasks",
-            "`kingslayer docs reference-client-program` has a program for a register",
+            "`kingslayer docs client-programs` has a program for a register",
         )
 
     shipped = resources.files("kingslayer.harness") / "templates"

@@ -76,7 +76,7 @@ def replay(path: Path, until: float | None, store: Path, **flags: Any) -> int:
 
     RUN is the folder of a run, also from a downloaded artifact, or the file of a regression case. It is repeated with
     the description and the build of the current folder, until the bug returns (exit code 1) or luck is ruled out (0).
-    If the bug stays away but that proves nothing, the exit code is 3. See `kingslayer docs how-to-fix`.
+    If the bug stays away but that proves nothing, the exit code is 3. See `kingslayer docs fix`.
 
     A run with --exact, or its file from `kingslayer export --to exact`, is repeated once on its original build. If the
     histories are identical, the exit code is that of the verdict; with --until it is 0.

@@ -64,7 +64,7 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
       my_module:MySystem  a Python class of yours that starts your server
 
     Without SYSTEM, the file kingslayer.toml in the current folder is used. A TOML file can also describe your own
-    programs that use a lock, a leader election or a job queue: see `kingslayer docs how-to-programs`.
+    programs that use a lock, a leader election or a job queue: see `kingslayer docs library-programs`.
 
     \b
     Examples:
@@ -199,7 +199,7 @@ def campaign(
     interrupted, the same command resumes it.
 
     In place of systems, you can give a FILE.toml that lists the combinations. Such a "night" fails only for new
-    findings. See `kingslayer docs how-to-hunt`.
+    findings. See `kingslayer docs hunts`.
     """
     import msgspec
 
@@ -271,7 +271,7 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(
             "a TOML file that describes a whole campaign cannot be combined with other files or systems",
-            "give only that file, and list the systems in it; see `kingslayer docs how-to-hunt`",
+            "give only that file, and list the systems in it; see `kingslayer docs hunts`",
         )
     context = click.get_current_context()
     typed_flags = {param.opts[0] for param in context.command.params if options.is_typed(param.name or "")}

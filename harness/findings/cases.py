@@ -1,6 +1,7 @@
 """A regression case: one TOML file with a bug, the run that shows it, and how often it did.
 
-It has a script with faults as steps, or else it is also the schedule of its run, as docs/how-to-schedule.md describes.
+It has a script with faults as steps, or else it is also the schedule of its run, as docs/reference/schedules.md
+describes.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ from kingslayer.text.text_files import read_text
 FOLDER: Final = Path("regressions")
 SUFFIX: Final = ".case.toml"
 NAME_CHARS_MAX: Final = 100
-HINT: Final = "`kingslayer docs how-to-fix` describes the file of a case"
+HINT: Final = "`kingslayer docs fix` describes the file of a case"
 _WIDTH: Final = 116
 _FIELDS: Final = ("system", "version", "subject", "subject_options", "replay", "burst_s", "adapts")
 """The fields of RunConfig that [run] has besides the options."""

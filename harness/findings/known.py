@@ -31,7 +31,7 @@ ANY_VERSION: Final = "*"
 SHARED_BYTES_MAX: Final = 30_000
 """Windows allows 32,767 characters in an environment variable."""
 _OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
-_HINT: Final = "`kingslayer docs how-to-fix` describes the file"
+_HINT: Final = "`kingslayer docs fix` describes the file"
 
 
 class Known(msgspec.Struct, frozen=True):

@@ -43,7 +43,7 @@ TOLERANCE_NS: Final = 2_000_000
 
 HINT = (
     "the node may lack permission to trace its server (CAP_SYS_PTRACE), "
-    "or its CPU may be unsupported: see `kingslayer docs nemeses`"
+    "or its CPU may be unsupported: see `kingslayer docs faults`"
 )
 WARNING = (
     "CLOCK_MONOTONIC is skewed. The kernel still waits by the real clock, so programs that wait until a certain time "

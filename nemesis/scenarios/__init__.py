@@ -1,6 +1,7 @@
 """Scenarios: system-independent fault schedules that each provoke one classic bug.
 
-Each TOML file in this folder defines a scenario, and is found automatically. docs/scenarios.md describes the format.
+Each TOML file in this folder defines a scenario, and is found automatically. docs/reference/scenarios.md describes the
+format.
 
 Besides fixed faults, a scenario may have a *mix* of random faults, a walk, or episodes with drawn conditions.
 
@@ -42,7 +43,7 @@ Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The [scenario] table of a scenario file: the bug to provoke, and the requirements.
 
-    docs/scenarios.md has the keys that users need. These place a built-in scenario in the suite.
+    docs/reference/scenarios.md has the keys that users need. These place a built-in scenario in the suite.
 
     Attributes:
         runs: how many of the `workloads` the suite runs.

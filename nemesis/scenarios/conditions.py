@@ -25,7 +25,10 @@ CANDIDATES: Final = 30
 
 
 class Conditions(NamedTuple):
-    """The conditions of one episode. An empty string switches one off. docs/scenarios.md explains each word."""
+    """The conditions of one episode. An empty string switches one off.
+
+    docs/reference/scenarios.md explains each word.
+    """
 
     target: str = ""
     shape: str = ""

@@ -51,7 +51,10 @@ class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
 
 
 class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [mix] table of a scenario file, which adds short, random, overlapping faults. See docs/scenarios.md."""
+    """The [mix] table of a scenario file, which adds short, random, overlapping faults.
+
+    See docs/reference/scenarios.md.
+    """
 
     seconds: Time
     interval_s: Annotated[float, msgspec.Meta(ge=INTERVAL_S_MIN, le=1000)]

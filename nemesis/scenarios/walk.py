@@ -40,7 +40,7 @@ RATES: Final = (0.15, 0.4, 0.8)
 
 
 class Walk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [walk] table of a scenario file. See docs/scenarios.md."""
+    """The [walk] table of a scenario file. See docs/reference/scenarios.md."""
 
     steps: Annotated[tuple[Annotated[int, msgspec.Meta(ge=4, le=100)], ...], msgspec.Meta(min_length=1)]
     faults: tuple[Kind, ...] = ()

@@ -1,6 +1,7 @@
 """Parses TOML schedule files, which define phases of random faults, single faults, or a repeated fault sequence.
 
-docs/how-to-schedule.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like any
+docs/reference/schedules.md describes it. What a file leaves open is chosen from the seed. The result is a Schedule like
+any
 other.
 
 A fault begins at the time `at`, or when the event `when` occurs. The target MOMENT is the node of that event.
@@ -31,7 +32,7 @@ from kingslayer.options.settings_files import read_toml
 SUFFIX: Final = ".toml"
 ALL: Final = "all"
 WEIGHT_MAX: Final = 1000
-HINT: Final = "`kingslayer docs how-to-schedule` describes the format of schedule files"
+HINT: Final = "`kingslayer docs schedules` describes the format of schedule files"
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -39,7 +40,10 @@ class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=Tr
 
 
 class _Phase(_Table, frozen=True):
-    """A [[phase]] table of a schedule file: a period with its own mix of random faults. See docs/how-to-schedule.md."""
+    """A [[phase]] table of a schedule file: a period with its own mix of random faults.
+
+    See docs/reference/schedules.md.
+    """
 
     name: str = ""
     seconds: float | None = None

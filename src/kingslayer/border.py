@@ -1,6 +1,6 @@
 """The border between the core and the add-ons: the core names their code, and never imports it.
 
-docs/architecture.md lists the kinds of thing that the core loads by name.
+docs/explanation/architecture.md lists the kinds of thing that the core loads by name.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ def manual_rows():
 def test_the_manual_lists_the_table(request):
     """`make wording` writes the list into the page."""
     page, head = (
-        ROOT / "docs/reference-verdicts.md",
+        ROOT / "docs/reference/checks.md",
         "| effect | where and when | what it excuses (*check*) | why |\n|---|---|---|---|\n",
     )
     before, _, rest = page.read_text().partition(head)

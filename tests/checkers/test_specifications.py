@@ -355,7 +355,7 @@ def test_the_rules_for_tasks_accuse_only_what_the_specification_forbids(random, 
 @pytest.mark.syrupy_snapshot
 def test_the_manual_prints_the_specifications(request):
     """`make wording` writes both tables into the page."""
-    page = ROOT / "docs/specifications.md"
+    page = ROOT / "docs/reference/specifications.md"
     wanted = page.read_text()
     for noun, rules in (("hold", of_holds.RULES), ("task", of_tasks.RULES)):
         head = f"| request | finds the {noun} | answer | effect | not with |\n|---|---|---|---|---|\n"

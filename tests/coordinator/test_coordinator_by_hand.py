@@ -26,7 +26,10 @@ pytestmark = pytest.mark.slow
 
 PATIENCE_S = 60.0
 SECTIONS = (
-    (ROOT / "docs/coordinator.md").read_text().split("## Start a cluster by hand\n")[1].split("\n## Requests\n")[0]
+    (ROOT / "docs/addons/coordinator.md")
+    .read_text()
+    .split("## Start a cluster by hand\n")[1]
+    .split("\n## Requests\n")[0]
 )
 START, ASK, JOIN, REMOVE = (textwrap.dedent(block) for block in re.findall(r"(?:^    .*\n)+", SECTIONS, re.MULTILINE))
 NODES = (1, 2, 3)

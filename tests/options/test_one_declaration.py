@@ -41,7 +41,7 @@ def option_row(option: Option) -> str:
 
 
 def test_the_reference_has_each_option() -> None:
-    lines = (ROOT / "docs/reference.md").read_text().splitlines()
+    lines = (ROOT / "docs/reference/commands.md").read_text().splitlines()
     assert [row for row in map(option_row, OPTIONS.values()) if row not in lines] == []
 
 

@@ -225,7 +225,7 @@ def manual_lines():
 @pytest.mark.syrupy_snapshot
 def test_the_manual_lists_each_promise(request):
     """`make wording` writes the list into the page."""
-    page = ROOT / "docs/promises.md"
+    page = ROOT / "docs/reference/promises.md"
     head, marker, _ = page.read_text().partition("-->\n")
     wanted = head + marker + "\n".join(manual_lines()) + "\n"
     if request.config.getoption("--snapshot-update", False):

@@ -44,7 +44,7 @@ def words(cell: str) -> set[str]:
 
 def test_the_table_of_overlaps_is_what_the_families_hold():
     """Each family stands in the row of each resource that it reserves, and in the column of its reach."""
-    rows = table("how-to-schedule.md", "Which faults can overlap")
+    rows = table("reference/schedules.md", "Which faults can overlap")
     stated = {quoted(part)[0]: [set(quoted(cell)) for cell in cells] for part, *cells in rows}
     assert stated == {
         part: [
@@ -59,7 +59,7 @@ def test_the_options_of_systems_and_workloads_have_their_values_and_defaults():
     """Each option of each owner has a row, which names every value, and the default first."""
     owners = {name: info_of(find_system(name)("", {})).options for name in SYSTEMS}
     owners |= {name: workloads.find(name)({}).options for name in workloads.WORKLOADS}
-    rows = table("reference.md", "Options of systems and workloads") + table("reference-systems.md", "Options")
+    rows = table("reference/commands.md", "Options of systems and workloads") + table("reference/systems.md", "Options")
     stated = {(owner, quoted(name)[0]): quoted(text) for name, of, text in rows for owner in words(of) & owners.keys()}
     declared = {(owner, name): values for owner, options in owners.items() for name, values in options.items()}
     assert stated.keys() == declared.keys()
@@ -88,8 +88,10 @@ def test_each_new_bug_has_a_script_without_kingslayer():
 
 def test_the_manual_has_the_causes_of_the_code():
     """verdicts.md has advice for some causes, and the reference lists all."""
-    assert {quoted(row[0])[0] for row in table("verdicts.md", "I got ERROR or UNKNOWN")} < {*Cause}
-    assert [cause for cause in Cause if f"\n| `{cause}` |" not in (ROOT / "docs/reference.md").read_text()] == []
+    assert {quoted(row[0])[0] for row in table("guides/verdicts.md", "I got ERROR or UNKNOWN")} < {*Cause}
+    assert [
+        cause for cause in Cause if f"\n| `{cause}` |" not in (ROOT / "docs/reference/commands.md").read_text()
+    ] == []
 
 
 def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:
@@ -105,10 +107,10 @@ def defaults_of_command(name: str) -> dict[str, object]:
 @pytest.mark.parametrize(
     ("page", "heading", "column", "defaults"),
     [
-        ("how-to-maelstrom.md", "Flags", 1, defaults_of(Options)),
-        ("how-to-hunt.md", "The file", 2, defaults_of(Night)),
-        ("how-to-functions.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
-        ("how-to-shrink.md", "Options", 1, defaults_of_command("shrink")),
+        ("addons/maelstrom.md", "Flags", 1, defaults_of(Options)),
+        ("reference/hunts.md", "The file", 2, defaults_of(Night)),
+        ("addons/libraries.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
+        ("reference/cases.md", "Options", 1, defaults_of_command("shrink")),
     ],
     ids=["maelstrom", "night", "workers", "shrink"],
 )
@@ -128,7 +130,7 @@ def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column,
 
 def test_no_event_of_the_harness_is_read_as_a_client_operation():
     """Otherwise `kingslayer check` refuses the history.jsonl of a run that has this event."""
-    table = (ROOT / "docs/reference-events.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
+    table = (ROOT / "docs/reference/events.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
     rows = [[re.findall("`(.+?)`", cell) for cell in line.split("|")[1:3]] for line in table.splitlines()[2:]]
     events = [(process, f) for processes, fs in rows for process in processes for f in fs]
     assert ("run", "compared") in events

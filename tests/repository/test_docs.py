@@ -294,22 +294,22 @@ def test_python_is_typed(tmp_path: Path) -> None:
 
 
 def test_the_code_about_models_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The blocks of how-to-import.md, one after the other, judge a history of their own object."""
+    """The blocks of the guide to histories, one after the other, judge a history of their own object."""
     calls = (("push", 1, 1), ("push", 2, 2), ("pop", None, 2), ("pop", None, 1))
     events = [Op(0, 0, 0, kind, f, value=value) for f, *each in calls for kind, value in zip(KINDS, each, strict=True)]
     numbered = [msgspec.structs.replace(op, index=at, time=at) for at, op in enumerate(events)]
     (tmp_path / "history.jsonl").write_bytes(b"\n".join(map(msgspec.json.encode, numbered)) + b"\n")
     monkeypatch.chdir(tmp_path)
     names: dict[str, Any] = {}
-    for block in blocks(ROOT / "docs/how-to-import.md", "python"):
+    for block in blocks(ROOT / "docs/addons/histories.md", "python"):
         exec(block, names)
     assert names["found"].verdict == "valid"
 
 
 @pytest.mark.slow
 def test_the_code_about_pytest_runs(tmp_path: Path) -> None:
-    """The tests of how-to-pytest.md pass on the system in memory; those that take long are only collected."""
-    (tmp_path / "test_it.py").write_text("\n".join(blocks(ROOT / "docs/how-to-pytest.md", "python")))
+    """The tests of the guide to pytest pass on the system in memory; those that take long are only collected."""
+    (tmp_path / "test_it.py").write_text("\n".join(blocks(ROOT / "docs/guides/pytest.md", "python")))
     options = (
         "--cluster=3",
         "--cluster-system=memory",
@@ -354,27 +354,36 @@ def test_messages_name_pages_by_the_command_that_prints_them() -> None:
 def test_the_command_prints_only_pages() -> None:
     """`kingslayer docs` lists the pages, takes the target of a link, and refuses any other file."""
     listed, page, other = (CliRunner().invoke(cli, ["docs", *words]) for words in ([], ["team.md#x"], ["../../README"]))
-    assert "how-to-hunt" in listed.output
-    assert page.output == (ROOT / "docs/team.md").read_text()
+    assert "hunts" in listed.output
+    assert page.output == (ROOT / "docs/addons/team.md").read_text()
     assert other.exception.exit_code == 2
 
 
 RELEASED_PAGES = """
-    api architecture benchmarks bugs coordinator decisions examples findings glossary how-to-binary how-to-ci
-    how-to-containers how-to-describe how-to-docker-desktop how-to-exact how-to-functions how-to-hunt how-to-import
-    how-to-invalid how-to-jobs how-to-logs how-to-maelstrom how-to-model how-to-night how-to-own-system
-    how-to-programs how-to-pytest how-to-schedule how-to-serve how-to-services how-to-shrink how-to-simulate
-    how-to-ssh index nemeses platforms reference-client-program reference-description reference-features
-    reference-models reference-workloads reference scenarios team-service team tutorial verdicts walkthrough
+    api architecture benchmarks bugs coordinator decisions examples examples-libraries findings getting-started
+    glossary how-to-binary how-to-ci how-to-containers how-to-describe how-to-docker-desktop how-to-exact
+    how-to-experiment how-to-extend how-to-fix how-to-functions how-to-hunt how-to-import how-to-invalid how-to-jobs
+    how-to-logs how-to-maelstrom how-to-model how-to-night how-to-orchestrator how-to-own-system how-to-programs
+    how-to-pytest how-to-replicated how-to-schedule how-to-serve how-to-services how-to-shrink how-to-simulate
+    how-to-ssh index mechanisms nemeses platforms promises reference reference-client-program reference-description
+    reference-events reference-features reference-models reference-operations reference-primitives reference-suite
+    reference-systems reference-verdicts reference-workloads scenarios specifications team team-service tutorial
+    verdicts walkthrough
 """
 
 
-def test_the_command_knows_the_pages_of_earlier_releases() -> None:
-    """Their names are in users' notes and descriptions. A merged page prints the page that has its content."""
+def test_the_command_and_the_site_know_the_pages_of_earlier_releases() -> None:
+    """Their names are in users' notes and descriptions. Each leads to the page that has its content."""
+    redirects = tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["plugins"]["redirects"]["redirect_maps"]
     for name in RELEASED_PAGES.split():
-        page = ROOT / "docs" / f"{manual.MERGED.get(name, name)}.md"
+        page = ROOT / "docs" / redirects.get(f"{name}.md", f"{name}.md")
         assert CliRunner().invoke(cli, ["docs", f"{name}.md"]).output == page.read_text(), name
     assert not manual.MERGED.keys() & manual.pages().keys()
+
+
+def test_no_two_pages_have_one_name() -> None:
+    """`kingslayer docs` finds a page by its name, without its folder."""
+    assert sorted(manual.pages().values()) == sorted(ROOT.glob("docs/**/*.md"))
 
 
 def navigation(entry: Any = None) -> list[str]:
@@ -387,7 +396,8 @@ def navigation(entry: Any = None) -> list[str]:
 
 def test_the_navigation_has_every_page_once() -> None:
     """Only the pages of single anomalies are left to their own index."""
-    assert sorted(navigation()) == sorted([*(page.name for page in ROOT.glob("docs/*.md")), "anomalies/README.md"])
+    pages = {*ROOT.glob("docs/**/*.md")} - {*ROOT.glob("docs/anomalies/[a-z]*.md")}
+    assert sorted(ROOT / "docs" / name for name in navigation()) == sorted(pages)
 
 
 def test_every_entrance_leads_to_the_same_first_page() -> None:
@@ -395,9 +405,9 @@ def test_every_entrance_leads_to_the_same_first_page() -> None:
     first = manual.FIRST_PAGE
     for page in (ROOT / "README.md", ROOT / "docs/index.md"):
         assert next(Path(str(part.attrs["href"])).stem for part in tokens(page) if part.type == "link_open") == first
-    assert navigation()[:2] == ["index.md", f"{first}.md"]
+    assert navigation()[:2] == ["index.md", f"start/{first}.md"]
     helped, listed = (CliRunner().invoke(cli, [word]).output for word in ("--help", "docs"))
-    assert re.findall(r"kingslayer docs ([\w-]+)", helped)[0] == listed.split()[0] == first
+    assert re.findall(r"kingslayer docs ([\w-]+)", helped)[0] == listed.split()[1] == first
     assert "pytest --cluster" in helped
 
 
@@ -415,10 +425,10 @@ def test_named_files_exist() -> None:
 @pytest.mark.parametrize(
     ("name", "choices"),
     [
-        ("reference-systems.md", lambda: set(SYSTEMS) - {"noop"}),
-        ("reference-workloads.md", lambda: set(workloads.WORKLOADS)),
-        ("reference-models.md", lambda: set(MODEL_NAMES)),
-        ("nemeses.md", lambda: set(FAMILIES)),
+        ("reference/systems.md", lambda: set(SYSTEMS) - {"noop"}),
+        ("reference/workloads.md", lambda: set(workloads.WORKLOADS)),
+        ("reference/models.md", lambda: set(MODEL_NAMES)),
+        ("reference/faults.md", lambda: set(FAMILIES)),
     ],
     ids=["systems", "workloads", "models", "faults"],
 )
@@ -432,7 +442,7 @@ def test_all_choices_are_described(name: str, choices: Callable[[], set[str]]) -
 
 def test_the_help_is_in_the_reference() -> None:
     """Each command is in the table of commands."""
-    text = (ROOT / "docs" / "reference.md").read_text()
+    text = (ROOT / "docs" / "reference/commands.md").read_text()
     assert [name for name in cli.commands if f"kingslayer {name}" not in text and f"`{name}`" not in text] == []
 
 

@@ -23,7 +23,7 @@ LINES_MAX = 100
 @pytest.mark.docker
 @pytest.mark.soak
 def test_example(tmp_path: Path) -> None:
-    """As docs/how-to-own-system.md says: the server is valid under every family of faults, and invalid with caches."""
+    """As the manual says: the server is valid under every family of faults, and invalid with caches."""
     names = passed(EXAMPLES, tmp_path, "--cluster=5")
     assert sorted(name.partition("[")[0] for name in names) == ["test_caches_are_found", *["test_promises"] * 3]
 

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_the_tests_of_the_guide_pass_on_the_simulated_coordinator(pytester):
-    pytester.makepyfile(test_guide="\n\n".join(blocks(ROOT / "docs/how-to-experiment.md", "python")))
+    pytester.makepyfile(test_guide="\n\n".join(blocks(ROOT / "docs/guides/experiment.md", "python")))
     options = ("--cluster=3", "--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-seed=1")
     outcomes = pytester.runpytest_subprocess(*options).parseoutcomes()
     assert outcomes.keys() == {"passed"}

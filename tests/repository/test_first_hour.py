@@ -24,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
     """Each command of the numbered steps prints the lines that the page shows after it; "…" stands for any text."""
-    parts = tokens(ROOT / "docs/tutorial.md")
+    parts = tokens(ROOT / "docs/start/tutorial.md")
     texts = [part.content for part in parts]
     steps = parts[texts.index("1. Find a bug") : texts.index("Test a real system")]
     environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}", "COLUMNS": "100"}
@@ -33,7 +33,7 @@ def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
         if part.type == "code_block" and part.content == "kingslayer serve\n":
             with stage.serving(tmp_path / "store") as server, urlopen(server.url) as answer:
                 assert b"stale read on key" in answer.read()
-                assert shows(server.printed, blocks(ROOT / "docs/how-to-serve.md", "text")[0])
+                assert shows(server.printed, blocks(ROOT / "docs/addons/serve.md", "text")[0])
         elif part.type == "code_block":
             done = subprocess.run(
                 part.content, shell=True, cwd=tmp_path, env=environment, capture_output=True, text=True

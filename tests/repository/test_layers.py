@@ -1,4 +1,4 @@
-"""Which folder may import which (docs/architecture.md), late imports included."""
+"""Which folder may import which (docs/explanation/architecture.md), late imports included."""
 
 from __future__ import annotations
 

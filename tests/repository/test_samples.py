@@ -23,31 +23,31 @@ from tests.support.real import web_containers
 
 pytestmark = pytest.mark.slow
 
-GETTING_STARTED = ROOT / "docs/getting-started.md"
+GETTING_STARTED = ROOT / "docs/start/getting-started.md"
 """tests/repository/test_wheel.py plays its samples, with the installed wheel."""
 IN_REAL_TIME = {
     "tutorial.md",
-    "how-to-hunt.md",
-    "how-to-shrink.md",
-    "how-to-functions.md",
-    "how-to-maelstrom.md",
-    "how-to-programs.md",
-    "how-to-binary.md",
-    "how-to-containers.md",
-    "how-to-exact.md",
-    "how-to-own-system.md",
-    "how-to-pytest.md",
+    "hunts.md",
+    "cases.md",
+    "libraries.md",
+    "maelstrom.md",
+    "library-programs.md",
+    "builds.md",
+    "containers.md",
+    "exact.md",
+    "python-systems.md",
+    "pytest.md",
 }
 """Their output depends on a race or on the machine. So they belong to the soak, and numbers may differ."""
-NEEDS = {"how-to-programs.md": Path("/usr/share/java/curator-recipes.jar")}
+NEEDS = {"library-programs.md": Path("/usr/share/java/curator-recipes.jar")}
 """A file of a package that the page asks its reader to install."""
 FILES = {
     "tutorial.md": {"kingslayer.toml": "toml"},
-    "how-to-containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
-    "how-to-functions.md": {"test_queue.py": "python", "test_jobs.py": "python"},
-    "how-to-import.md": {"ops.csv": "text", "check_stack.py": "python", "history.jsonl": "json"},
-    "how-to-logs.md": {"raft.log": "text", "locks.csv": "csv"},
-    "how-to-hunt.md": {"night.toml": "toml"},
+    "containers.md": {"compose.yaml": "yaml", "test_shop.py": "python"},
+    "libraries.md": {"test_queue.py": "python", "test_jobs.py": "python"},
+    "histories.md": {"ops.csv": "text", "check_stack.py": "python", "history.jsonl": "json"},
+    "logs.md": {"raft.log": "text", "locks.csv": "csv"},
+    "hunts.md": {"night.toml": "toml"},
 }
 """The files that a page asks its reader to write, each with its language. They take its blocks in order."""
 
@@ -132,7 +132,7 @@ def test_a_page_shows_what_its_commands_print(page: Path, tmp_path: Path, reques
 
 def test_the_sample_of_a_night_is_exact(tmp_path: Path) -> None:
     """The night runs in virtual time, so the gate checks it, although the hunt on its page belongs to the soak."""
-    page = ROOT / "docs/how-to-hunt.md"
+    page = ROOT / "docs/reference/hunts.md"
     prepare(page, tmp_path)
     (night,) = (step for step in samples(page) if "night.toml" in step[0])
     environment = os.environ | {"PATH": f"{Path(stage.COMMAND).parent}:{os.environ['PATH']}"}

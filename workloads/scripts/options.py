@@ -20,7 +20,7 @@ LENGTHS: Final = tuple(str(factor) for factor in range(1, 9))
 
 
 class Mode(StrEnum):
-    """The values of the option `cycles`; see docs/reference-workloads.md."""
+    """The values of the option `cycles`; see docs/reference/workloads.md."""
 
     NO = "no"
     SOME = "some"

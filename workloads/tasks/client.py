@@ -353,10 +353,7 @@ class TaskClient(FacetClient):
         board = self._board
         name = unpadded(original.task)  # a description may know a task by its payload
         has_epochs = "epochs" in self._features
-        rule = (
-            "return the epoch; if the service has none, list the parts that it has: `kingslayer docs "
-            "reference-features`"
-        )
+        rule = "return the epoch; if the service has none, list the parts that it has: `kingslayer docs features`"
         require(not has_epochs or original.epoch != UNNUMBERED, f"tasks.{method}", original, rule)
 
         # Translate the id into a name. A task that is left from the client's self-test before the run needs none.

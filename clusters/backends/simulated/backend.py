@@ -175,7 +175,7 @@ class SimulatedNode(MemoryNode):
         """Let `lost` raise an error about the first call that cannot be simulated."""
         if not self._misuse.done():
             self._misuse.set_result(
-                ContractError(f"{self.name}: {what}", f"use {instead} (`kingslayer docs how-to-simulate`)")
+                ContractError(f"{self.name}: {what}", f"use {instead} (`kingslayer docs simulator`)")
             )
 
     def _become(self, state: str) -> None:

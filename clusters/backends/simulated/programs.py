@@ -62,7 +62,7 @@ def program_of(argv: Sequence[str]) -> tuple[Program, Sequence[str], OwnModules 
 
     if ENTRY not in module_globals:
         message = f"{name} cannot be simulated: it has no coroutine {ENTRY}(arguments, environment)"
-        raise ContractError(message, "`kingslayer docs how-to-simulate` shows an example")
+        raise ContractError(message, "`kingslayer docs simulator` shows an example")
     try:
         inspect.signature(module_globals[ENTRY]).bind(arguments, {})
     except TypeError:

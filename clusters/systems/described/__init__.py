@@ -1,1 +1,1 @@
-"""Systems that a TOML file describes, without Python: see docs/how-to-describe.md."""
+"""Systems that a TOML file describes, without Python: see docs/guides/describe.md."""

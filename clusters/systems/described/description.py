@@ -1,4 +1,4 @@
-"""Reads the TOML file that says how to start a system and talk to it; see docs/reference-description.md."""
+"""Reads the TOML file that says how to start a system and talk to it; see docs/reference/description.md."""
 
 from __future__ import annotations
 
@@ -313,7 +313,7 @@ def read_description(file: str) -> Description:
     Raises:
         UsageError: it cannot be read, is not TOML, or has a wrong key.
     """
-    content = read_toml(Path(file), dict[str, Any], "`kingslayer docs how-to-describe` shows such a file")
+    content = read_toml(Path(file), dict[str, Any], "`kingslayer docs describe` shows such a file")
     if "workers" in content:
         raise UsageError(
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"

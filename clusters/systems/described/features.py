@@ -33,7 +33,7 @@ from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import resolve
 from kingslayer.primitives.tasks import TASKS
 
-PAGE: Final = "`kingslayer docs reference-features`"
+PAGE: Final = "`kingslayer docs features`"
 SESSION: Final = "session"
 """The name of the optional request that opens a session, and of the placeholder for the session's id."""
 

@@ -1,4 +1,4 @@
-"""Runs a user's client program, and exchanges JSON lines with it; see docs/reference-client-program.md.
+"""Runs a user's client program, and exchanges JSON lines with it; see docs/reference/client-programs.md.
 
 An answer of the type "no" is a refusal, "fail" is an error without any effect, and "info" means that the outcome is
 unknown.
@@ -52,8 +52,7 @@ LAST_WORDS_S: Final = 0.5
 _NO_FILE: Final = re.compile(r"no such file or directory", re.IGNORECASE)
 
 PROTOCOL: Final = (
-    "print one JSON line for each request, and everything else to stderr: "
-    "see `kingslayer docs reference-client-program`"
+    "print one JSON line for each request, and everything else to stderr: see `kingslayer docs client-programs`"
 )
 
 

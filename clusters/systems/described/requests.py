@@ -54,7 +54,7 @@ class HttpDefaults(msgspec.Struct, kw_only=True):
 
 
 class RequestTable(HttpDefaults, kw_only=True):
-    """The TOML table that defines one HTTP request; see docs/reference-description.md."""
+    """The TOML table that defines one HTTP request; see docs/reference/description.md."""
 
     request: str
     json: Any = None

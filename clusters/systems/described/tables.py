@@ -13,7 +13,7 @@ from kingslayer.api.errors import UsageError
 
 T = TypeVar("T", bound=msgspec.Struct)
 
-PAGE = "`kingslayer docs reference-description`"
+PAGE = "`kingslayer docs description`"
 NAME = r"\A\w[\w.-]{0,39}\Z"
 VERSION = r"\A\w[\w.+-]{0,39}\Z"
 _PATTERN_WORDS = {

@@ -1,1 +1,1 @@
-"""Hunts: randomized searches for bugs that end with regression tests; see docs/how-to-hunt.md."""
+"""Hunts: randomized searches for bugs that end with regression tests; see docs/reference/hunts.md."""

@@ -1,4 +1,4 @@
-"""Parses the TOML file of a nightly campaign, and schedules its runs; see docs/how-to-hunt.md."""
+"""Parses the TOML file of a nightly campaign, and schedules its runs; see docs/reference/hunts.md."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Names = Annotated[tuple[str, ...], Meta(min_length=1)]
 KEYS: Final = tuple(key for key in OPTIONS if key not in ("workload", "nemesis", "seed", "schedule"))
 """The run options that a [[runs]] table may set directly. The remaining options are set for each run by the planner."""
 TIME_LIMIT_S: Final = 30.0
-_HINT: Final = "`kingslayer docs how-to-hunt` describes the file"
+_HINT: Final = "`kingslayer docs hunts` describes the file"
 
 
 class Runs(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

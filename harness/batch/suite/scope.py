@@ -30,23 +30,23 @@ OF_REPLICAS: Final[Mapping[type, Addition]] = {
     HasStatus: Addition(
         "If a node can say who leads, faults aim at the leader, and scenarios confirm their situation.",
         '[status]\nrequest = "GET /status"\nrole = "/state"\nterm = "/term"\nleader = "/leader"',
-        "reference-description",
+        "description",
     ),
     HasDigest: Addition(
         "If a node can give a checksum of its data, runs check that the replicas agree.",
         '[digest]\nrequest = "GET /digest"\nat = "/applied_index"\ndigest = "/hash"',
-        "reference-description",
+        "description",
     ),
     HasAdministration: Addition(
         "If a request forces a snapshot, the fault `admin` takes snapshots under load.",
         '[actions]\nsnapshot = "POST /snapshot"',
-        "reference-description",
+        "description",
     ),
     HasMembership: Addition(
         "If nodes can leave and join, the fault `membership` replaces them. [server] also needs a `join` command.",
         '[members]\nlist = { request = "GET /members", result = "/members", id = "/id" }\n'
         'remove = "DELETE /members/{member.id}"',
-        "reference-description",
+        "description",
     ),
 }
 """For a replicated system: the TOML setting to suggest for each capability it lacks, the most useful first."""
@@ -54,7 +54,7 @@ TASK_STATUS: Final = Addition(
     "If the queue can tell the state of a task, runs prove that a task is lost where they would otherwise be in doubt.",
     '[client.tasks.status]\nrequest = "GET /jobs/{task}"\nresult = { state = "/state" }\nno = 404\n'
     'states = { queued = "submitted", running = "claimed", done = "completed" }',
-    "reference-features",
+    "features",
 )
 
 

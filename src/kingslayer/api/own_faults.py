@@ -16,7 +16,7 @@ FaultStep = Callable[..., Any]
 """A plain or an async function. It is called once for each node that the fault hits; see fault_nodes.py."""
 F = TypeVar("F", bound=FaultStep)
 
-HINT: Final = "see `kingslayer docs how-to-describe`"
+HINT: Final = "see `kingslayer docs describe`"
 TARGETS: Final = ("one", "leader", "minority", "majority", "all", "all-but-leader")
 SHAREABLE: Final = ("servers", "access")
 """What an own fault reserves on its nodes: its steps need a server that runs, and that the harness can reach."""

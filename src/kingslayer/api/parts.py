@@ -201,7 +201,7 @@ class Queries(Protocol):
         """Hit these statements from these addresses; with None, all statements. A further call changes the aim.
 
         Args:
-            action: see `kingslayer docs nemeses`. "start" hits each address once, until a call without `sources`.
+            action: see `kingslayer docs faults`. "start" hits each address once, until a call without `sources`.
             hold_s: how long a statement is delayed, or a session stays silent.
             leaves_open: whether a silent session that was hit stays open even after `release`.
             spared: the statements that the action "start" does not hit.
@@ -302,7 +302,7 @@ class Clock(Protocol):
             clocks: "realtime", "monotonic" or both.
 
         Raises:
-            ClusterError: the node may not change its server's clocks; see docs/nemeses.md.
+            ClusterError: the node may not change its server's clocks; see docs/reference/faults.md.
         """
 
     async def restore(self) -> None:

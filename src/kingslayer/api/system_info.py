@@ -155,9 +155,7 @@ class SystemInfo:
                 if isinstance(features, Features)
                 else "is not a kingslayer.Features"
             ):
-                raise ContractError(
-                    f"the System's features[{name!r}] {mistake}", "see `kingslayer docs reference-features`"
-                )
+                raise ContractError(f"the System's features[{name!r}] {mistake}", "see `kingslayer docs features`")
         return self.features.get(facet, FULL)
 
     def check(self) -> None:

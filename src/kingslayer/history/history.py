@@ -463,8 +463,7 @@ class History:
         message = f"{self.source}: event {event.index}: {what}: {shown}"
         return HistoryError(
             message,
-            "did you choose the right model? `kingslayer docs reference-models` "
-            "shows the values that each model expects",
+            "did you choose the right model? `kingslayer docs models` shows the values that each model expects",
         )
 
     def fault_outcomes(self) -> tuple[FaultOutcome, ...]:

@@ -1,4 +1,4 @@
-"""The workload option by which a run asks for drawn conditions; see docs/scenarios.md."""
+"""The workload option by which a run asks for drawn conditions; see docs/reference/scenarios.md."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class RunConfig(msgspec.Struct, frozen=True, kw_only=True):
     """All settings of a run. The same settings, with the same seed, plan the same operations and faults.
 
     This is the one declaration of a run's options: a field with an `Option` is a flag of `run` and `campaign`, a key of
-    a night, an option and a keyword in pytest, and a part of the replay line. docs/reference.md lists them.
+    a night, an option and a keyword in pytest, and a part of the replay line. docs/reference/commands.md lists them.
 
     Attributes:
         system: its name without the version; or for a system of your own, "FILE.toml" or "module:Class".

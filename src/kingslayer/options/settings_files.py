@@ -47,7 +47,7 @@ def describes_workers(system: str) -> bool:
     """
     is_file = system.endswith(".toml") and Path(system).is_file()
     return is_file and "workers" in read_toml(
-        Path(system), dict[str, Any], "`kingslayer docs how-to-describe` shows such a file"
+        Path(system), dict[str, Any], "`kingslayer docs describe` shows such a file"
     )
 
 

@@ -1,4 +1,4 @@
-"""What differs between Linux, macOS and Windows. docs/platforms.md says what works where.
+"""What differs between Linux, macOS and Windows. docs/reference/platforms.md says what works where.
 
 Other modules use the standard library only as far as all three have it, unless tests/platforms/test_platform_names.py
 lists them. These modules look for a feature, and not at `sys.platform`, so that tests can imitate a system by removing

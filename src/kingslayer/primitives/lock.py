@@ -174,7 +174,7 @@ LOCK: Final = BuiltIn(
         "[client.lock]\n"
         'try_acquire = { request = "POST /locks/{key}?ttl={ttl_s}", result = { id = "/id" }, no = 409 }\n'
         'release = { request = "DELETE /locks/{grant.key}?id={grant.id}", no = 409 }',
-        "reference-features",
+        "features",
     ),
     template="lock_service",
 )

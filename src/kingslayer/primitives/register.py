@@ -55,7 +55,7 @@ REGISTER: Final = BuiltIn(
         "If the server stores values, the workload `register` looks for stale reads and lost writes.",
         '[client.register]\nread = { request = "GET /keys/{key}", result = "/value", no = 404 }\n'
         'write = { request = "PUT /keys/{key}", json = { value = "{value}" } }',
-        "reference-description",
+        "description",
     ),
     template="description",
 )

@@ -400,7 +400,7 @@ TASKS: Final = BuiltIn(
         '[client.tasks]\nsubmit = { request = "POST /jobs", json = { payload = "{task.id}" } }\n'
         'claim = { request = "POST /claim?ttl={ttl_s}", result = { task = "/payload", id = "/id" }, no = 404 }\n'
         'complete = { request = "DELETE /jobs/{claim.id}", no = 409 }',
-        "reference-features",
+        "features",
     ),
     template="task_queue",
 )

@@ -11,7 +11,7 @@ from typing import Final
 from kingslayer.api.errors import ContractError, HarnessError, describe, place_of
 from kingslayer.primitives.requests import UnknownResult
 
-HINT: Final = "see `kingslayer docs reference-primitives`"
+HINT: Final = "see `kingslayer docs primitives`"
 LIMIT_S: Final = 20.0
 REQUEST_S: Final = 0.001
 """A user's code may take LIMIT_S, and this much more for each request that it judges."""

@@ -2,7 +2,7 @@
 
     from kingslayer.team import connect
 
-docs/team.md shows how to use it. This module has only the public names. Their code is in addons/team/.
+docs/addons/team.md shows how to use it. This module has only the public names. Their code is in addons/team/.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ _COUNTED_BYTES: Final = 1 << 18  # it stays in the CPU's cache
 _SAMPLE_BYTES: Final = 1 << 24
 _HEAD_BYTES: Final = 64
 _BREAKS: Final = (b"\n", b"\r", b"{")  # each event has one of them
-_LIMITS: Final = "`kingslayer docs reference` lists the limits"
+_LIMITS: Final = "`kingslayer docs commands` lists the limits"
 _COMPRESSED: Final = {b"\x1f\x8b": "gzip", b"BZh": "bz2", b"\xfd7zXZ\0": "lzma"}  # modules of the standard library
 _NOT_TEXT: Final = {
     b"PK\x03\x04": "a zip archive or a workbook: unpack it, or save the table as CSV",

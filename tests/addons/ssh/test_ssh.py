@@ -424,8 +424,8 @@ def test_clean_removes_everything(hosts: Hosts) -> None:
 
 @pytest.mark.soak
 def test_the_guide(home: Path, tmp_path: Path, hosts: Hosts) -> None:
-    """Every command of docs/how-to-ssh.md works as it stands there, and the first prints what the page shows."""
-    guide = (ROOT / "docs" / "how-to-ssh.md").read_text()
+    """Every command of docs/addons/ssh.md works as it stands there, and the first prints what the page shows."""
+    guide = (ROOT / "docs" / "addons/ssh.md").read_text()
     (tmp_path / "hosts.toml").write_text(guide.split("```toml\n")[1].split("```")[0])
     commands = re.findall(r"^    ((?:kingslayer|pytest) .*)$", guide, re.MULTILINE)
     assert len(commands) == 4

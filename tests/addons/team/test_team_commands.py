@@ -264,8 +264,8 @@ def test_errors_say_what_is_wrong(shell: Shell, words: tuple[str, ...], code: in
 
 
 def test_the_commands_of_the_page_work(shell: Shell) -> None:
-    """The first steps of docs/team.md, word by word, lead to two agents that have shared five tasks."""
-    steps = (ROOT / "docs/team.md").read_text().split("## Start in five minutes\n")[1].split("\n## ")[0]
+    """The first steps of docs/addons/team.md, word by word, lead to two agents that have shared five tasks."""
+    steps = (ROOT / "docs/addons/team.md").read_text().split("## Start in five minutes\n")[1].split("\n## ")[0]
     _, serve, add, work, look, _ = (textwrap.dedent(block) for block in re.findall(r"(?:^    .*\n)+", steps, re.M))
     serve = serve.replace("serve", f"serve --address {LocalNode(shell.folder, 128).ip}")
     shell.type(serve, "serve")

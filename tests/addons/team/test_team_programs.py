@@ -221,8 +221,8 @@ def test_the_command_of_an_agent_has_its_name(repository):
 
 
 def test_the_recipe_passes_code_from_task_to_task(repository):
-    """With the script of docs/team.md, a task begins with the files of both tasks that it waits for."""
-    (script,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/team.md").read_text(), re.DOTALL)
+    """With the script of docs/addons/team.md, a task begins with the files of both tasks that it waits for."""
+    (script,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/addons/team.md").read_text(), re.DOTALL)
     Path("in-worktree.sh").write_text(script)
     Path(".git/hooks/pre-commit").unlink()
     with connect_sync() as team:

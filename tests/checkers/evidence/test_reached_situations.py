@@ -159,7 +159,7 @@ def test_a_slow_successor_must_answer_about_its_backlog(requests):
 
 def test_the_manual_lists_each_situation(request):
     """`make wording` writes the table into the page."""
-    page = ROOT / "docs/scenarios.md"
+    page = ROOT / "docs/reference/scenarios.md"
     head, title, rest = page.read_text().partition("| situation | scenario | needs |\n|---|---|---|\n")
     rows = "".join(f"| {row.sentence} | `{row.scenario}` | {row.needs} |\n" for row in situations.ROWS)
     wanted = head + title + rows + "\n" + rest.partition("\n\n")[2]

@@ -1,4 +1,4 @@
-"""Each example in docs/reference-models.md shows its anomaly."""
+"""Each example in docs/reference/models.md shows its anomaly."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from kingslayer.checkers.transactions.levels import LEVELS
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference-models.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference/models.md"
 OPERATION = re.compile(r"(?:(?P<process>\d+) )?(?:(?P<type>info|fail) )?(?:@(?P<revision>\d+) )?(?P<rest>.*)")
 
 

@@ -190,15 +190,15 @@ def test_a_semaphore_has_permits(wording) -> None:
 
 
 def test_the_documented_model_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
-    """The code in docs/how-to-import.md runs as it is, and finds an invalid stack."""
-    code = "\n".join(re.findall(r"```python\n(.*?)```", (_DOCS / "how-to-import.md").read_text(), re.DOTALL))
+    """The code in docs/addons/histories.md runs as it is, and finds an invalid stack."""
+    code = "\n".join(re.findall(r"```python\n(.*?)```", (_DOCS / "addons/histories.md").read_text(), re.DOTALL))
     monkeypatch.chdir(tmp_path)
     pushes: list[Call] = [(1, "push", [1], None), (1, "push", [2], None)]
     for pops, status in (([[2], [1]], "valid"), ([[1]], "invalid"), (["?", [1]], "valid")):
         calls = [(2 + number, "pop", None, answer) for number, answer in enumerate(pops)]
         lines = [msgspec.json.encode(op) for op in _one_by_one(*pushes, *calls).events]
         (tmp_path / "history.jsonl").write_bytes(b"\n".join(lines) + b"\n")
-        exec(compile(code, "how-to-import.md", "exec"), {})
+        exec(compile(code, "addons/histories.md", "exec"), {})
         assert capsys.readouterr().out.split("\n")[0] == status
 
 

@@ -119,8 +119,8 @@ def test_a_run_gets_its_verdict_by_itself(tmp_path: Path) -> None:
 
 
 def test_the_guide(tmp_path: Path) -> None:
-    """The command of docs/platforms.md prints what the page shows."""
-    guide = (ROOT / "docs/platforms.md").read_text().partition("## Docker Desktop")[2]
+    """The command of docs/reference/platforms.md prints what the page shows."""
+    guide = (ROOT / "docs/reference/platforms.md").read_text().partition("## Docker Desktop")[2]
     done = kingslayer(tmp_path, *guide.split("\n    kingslayer ")[1].splitlines()[0].split())
     assert shows(done.stderr + done.stdout, guide.split("```text\n")[1].split("```")[0]), done
 

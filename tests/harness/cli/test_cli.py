@@ -190,7 +190,9 @@ RUNS_BY_VERDICT = {
 
 def test_each_verdict_has_the_exit_code_of_the_manual(kingslayer: Kingslayer) -> None:
     """The first table of verdicts.md holds for whole runs."""
-    stated = {verdict: int(code) for verdict, code, *_ in table("verdicts.md", "Verdicts: what to do about each")}
+    stated = {
+        verdict: int(code) for verdict, code, *_ in table("guides/verdicts.md", "Verdicts: what to do about each")
+    }
     assert {name: kingslayer("run", *words.split()).code for name, words in RUNS_BY_VERDICT.items()} == stated
 
 

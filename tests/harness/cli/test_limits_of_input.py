@@ -50,7 +50,7 @@ def history(folder, *events):
 
 
 def test_the_table_of_limits_is_the_codes():
-    """docs/reference.md states each limit with the number that the code holds."""
+    """docs/reference/commands.md states each limit with the number that the code holds."""
     sizes = {
         "history file": limits.HISTORY_BYTES_MAX,
         "line or value": limits.EVENT_BYTES_MAX,
@@ -75,7 +75,7 @@ def test_the_table_of_limits_is_the_codes():
         "team: bytes": board.PAYLOAD_BYTES_MAX,
         "team: characters": leader_state.NOTES_CHARS_MAX,
     }
-    section = (ROOT / "docs" / "reference.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
+    section = (ROOT / "docs" / "reference/commands.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| (.*) \| (\d.*) \|$", section, re.MULTILINE)
     stated = {next(name for name in sizes | counts if what.startswith(name)): limit for what, limit in rows}
     in_code = {name: limits.size_in_words(size) for name, size in sizes.items()}

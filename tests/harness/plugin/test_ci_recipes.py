@@ -73,8 +73,8 @@ def test_a_recipe_is_red_only_for_a_bug(pytester, monkeypatch, recipe, has_bug):
 
 def test_the_manual_shows_the_tested_recipes():
     """Its blocks are copies of the files."""
-    manual = (ROOT / "docs/how-to-ci.md").read_text()
-    assert (ROOT / "examples/ci/github.yml").read_text() in (ROOT / "docs/getting-started.md").read_text()
+    manual = (ROOT / "docs/guides/ci.md").read_text()
+    assert (ROOT / "examples/ci/github.yml").read_text() in (ROOT / "docs/start/getting-started.md").read_text()
     assert all(recipe.read_text() in manual or f"examples/ci/{recipe.name}" in manual for recipe in RECIPES)
 
 

@@ -1,4 +1,4 @@
-"""Plays docs/how-to-fix.md in a git repository whose lock service has a rare bug and a sure one."""
+"""Plays docs/guides/fix.md in a git repository whose lock service has a rare bug and a sure one."""
 
 import os
 import re
@@ -58,7 +58,7 @@ def test_life_cycles(run_workload):
 SURE = ("RELEASES = True", "RELEASES = False")
 RARE = ("LOSS_RATE = 0\n", "LOSS_RATE = 0.4\n")
 BROKEN = ("class Locks(", "class Locks((")
-PAGE = (ROOT / "docs/how-to-fix.md").read_text()
+PAGE = (ROOT / "docs/guides/fix.md").read_text()
 
 
 def typed(line, code=0):

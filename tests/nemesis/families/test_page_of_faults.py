@@ -1,4 +1,4 @@
-"""The tables of docs/nemeses.md say what the families declare."""
+"""The tables of docs/reference/faults.md say what the families declare."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.nemesis import FAMILIES
 from tests.source import ROOT
 
-PAGE = (ROOT / "docs/nemeses.md").read_text()
+PAGE = (ROOT / "docs/reference/faults.md").read_text()
 
 
 @pytest.mark.parametrize("family", FAMILIES.values(), ids=FAMILIES)

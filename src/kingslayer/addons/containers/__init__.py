@@ -1,1 +1,1 @@
-"""Faults for containers that run already: the pytest fixture `containers`. See docs/how-to-containers.md."""
+"""Faults for containers that run already: the pytest fixture `containers`. See docs/addons/containers.md."""

@@ -1,6 +1,6 @@
 """A description with the table [workers]: programs in any language, tested as `Workers` or `JobQueue` would do it.
 
-docs/how-to-programs.md explains each key.
+docs/reference/library-programs.md explains each key.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from kingslayer.options.settings_files import read_toml
 from kingslayer.platforms.needs import require_linux
 from kingslayer.text.quoting import command_line
 
-PAGE: Final = "`kingslayer docs how-to-programs`"
+PAGE: Final = "`kingslayer docs library-programs`"
 COUNT: Final = 3
 """The number of workers by default. A program may be as heavy as a JVM."""
 

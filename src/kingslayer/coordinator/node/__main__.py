@@ -49,7 +49,7 @@ def main() -> None:
 
 
 async def simulated(words: Sequence[str], environment: Mapping[str, str]) -> int:
-    """Run a node in a simulation; see docs/how-to-simulate.md."""
+    """Run a node in a simulation; see docs/reference/simulator.md."""
     return await serve(words, environment, print)
 
 

@@ -234,7 +234,7 @@ def test_a_program_dies_with_its_harness(tmp_path):
 
 def test_the_page_has_every_request():
     """The page of the protocol lists each method of each facet with the names of its arguments."""
-    rows = (ROOT / "docs/reference-client-program.md").read_text().splitlines()
+    rows = (ROOT / "docs/reference/client-programs.md").read_text().splitlines()
     for facet in BUILT_IN:
         (row,) = (row for row in rows if row.startswith(f"|`{facet}`|"))
         requests = {f"{name}({','.join(method.arguments)})" for name, method in methods_of(facet).items()}

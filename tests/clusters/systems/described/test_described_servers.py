@@ -144,7 +144,7 @@ def test_the_how_to_shows_real_output(tmp_path):
     """`try` prints the page's blocks: for a new description, and for one that sends the expected value as a string."""
     kingslayer(tmp_path, "new", "system", "my-db", "--toml")
     path = tmp_path / "my-db/kingslayer.toml"
-    for block in blocks(ROOT / "docs/how-to-describe.md", "text"):
+    for block in blocks(ROOT / "docs/guides/describe.md", "text"):
         assert shows(kingslayer(path.parent, "try").stdout, block)
         path.write_text(path.read_text().replace("{old}", "{old:text}"))
 

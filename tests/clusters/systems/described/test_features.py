@@ -17,7 +17,7 @@ from tests.clusters.systems.described.described import described
 from tests.wording import gives
 
 ROOT = Path(__file__).parents[4]
-PAGE = (ROOT / "docs/reference-features.md").read_text()
+PAGE = (ROOT / "docs/reference/features.md").read_text()
 LOCK = '[client.lock]\nacquire = "POST /{key}/{client}"\nrelease = "DELETE /{grant.key}"\n'
 
 

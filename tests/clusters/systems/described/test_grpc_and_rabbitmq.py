@@ -13,7 +13,7 @@ from tests.support.real.judged import judged
 
 pytestmark = [pytest.mark.soak, pytest.mark.netns]
 
-PAGE = ROOT / "docs/reference-client-program.md"
+PAGE = ROOT / "docs/reference/client-programs.md"
 SERVER = """
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -24,7 +24,7 @@ from kingslayer.options.limits import RUN_S_MAX
 
 @dataclass(frozen=True)
 class JobQueue:
-    """A job queue with its own worker processes. See docs/how-to-functions.md.
+    """A job queue with its own worker processes. See docs/addons/libraries.md.
 
     Args:
         submit: queues one job, which passes the str that `submit` got to `kingslayer.run_job`. If there is a server,

@@ -1,4 +1,4 @@
-"""Workers that are programs in any language. docs/how-to-programs.md has their protocols.
+"""Workers that are programs in any language. docs/reference/library-programs.md has their protocols.
 
 An elector prints a line when it begins to lead, and one when it stops. A lock answers the requests of a client program.
 """

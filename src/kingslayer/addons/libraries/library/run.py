@@ -35,7 +35,7 @@ from kingslayer.primitives.primitive import Primitive
 
 @dataclass(frozen=True)
 class Workers:
-    """Workers that call your functions at the same time. See docs/how-to-functions.md.
+    """Workers that call your functions at the same time. See docs/addons/libraries.md.
 
     Each check returns the summary of a valid run. Otherwise it raises AnomalyFound, or Inconclusive if the run proves
     nothing. It raises UsageError for a wrong argument, and ContractError for a mistake in your class.
@@ -90,7 +90,7 @@ class Workers:
     features: Mapping[str, Features] | None = None
 
     def check(self, primitive: Primitive | str) -> Summary:
-        """Check the promises of "lock", "election", "tasks", or your own primitive. See docs/how-to-extend.md.
+        """Check the promises of "lock", "election", "tasks", or your own primitive. See docs/guides/extend.md.
 
         The primitive's operations are the methods. It does one run of life cycles, one of races, and one with
         `faults`, if any. It writes a page of results into the store, and returns the last summary.

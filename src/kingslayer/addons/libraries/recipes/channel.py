@@ -98,7 +98,7 @@ class InstanceChannel(InstanceClient):
             return {"state": text}
 
         what = f"{self.source}.{method.name} returned {reprlib.repr(result)}"
-        raise ContractError(what, "`kingslayer docs reference-primitives` lists the results of each method")
+        raise ContractError(what, "`kingslayer docs primitives` lists the results of each method")
 
     def _claim_in_history(self, claim: Claim) -> Claim:
         """Return a claim without the suffix of its task. Its `id` is the original, which later reports get back."""
