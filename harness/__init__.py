@@ -1,4 +1,9 @@
-"""Everything that does runs: the one run, its four subjects, many runs, the command line and the pytest plugin."""
+"""Everything that does runs: the one run, its four subjects, many runs, the command line and the pytest plugin.
+
+Its folders import in one direction:
+
+    cli, plugin → replays, batch, trial → findings → subjects → exact → places → run → signals
+"""
 
 from kingslayer.compat import forwarding
 

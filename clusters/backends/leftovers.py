@@ -1,6 +1,14 @@
 """Removes what killed runs have left: containers and networks of the backend `docker`, and folders.
 
-docs/explanation/decisions.md says how killed runs and active ones are told apart.
+Process ids cannot tell a killed run from an active one, because several machines can share one Docker engine. Timeouts
+cannot either, because kingslayer itself may be paused. But a container exits soon after the pipe to its agent closes,
+and each run holds a lock on a file in the cache folder. Each new run on Docker, and `kingslayer clean`, decides so:
+
+- If the other run's lock is held, its network and folder are kept. If it is free, they are removed.
+- If it belongs to another user or machine, `clean` waits as long as that run's containers keep exiting. If none exits
+  for ENDING_S, the run counts as active.
+- If no container of such a run is running, its network is removed once it is STARTING_S old. If the run was still
+  starting, it ends with an error.
 """
 
 from __future__ import annotations
