@@ -109,7 +109,7 @@ def defaults_of_command(name: str) -> dict[str, object]:
     [
         ("addons/maelstrom.md", "Flags", 1, defaults_of(Options)),
         ("reference/hunts.md", "The file", 2, defaults_of(Night)),
-        ("addons/libraries.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
+        ("reference/workers.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
         ("reference/cases.md", "Options", 1, defaults_of_command("shrink")),
     ],
     ids=["maelstrom", "night", "workers", "shrink"],

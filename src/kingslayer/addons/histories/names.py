@@ -104,7 +104,7 @@ class Renames:
                 kind = next((kind for kind, names in kinds.items() if names.get(old) == new), "operation")
                 hint = (
                     "correct or remove this rename. The new name decides whether a field, a type, "
-                    "a value or an operation is renamed: see `kingslayer docs histories`"
+                    "a value or an operation is renamed: see `kingslayer docs history-files`"
                 )
                 raise UsageError(f'{path}: --rename {old}={new} matches nothing: no {kind} is called "{old}"', hint)
 

@@ -19,7 +19,7 @@ from kingslayer.history.op import is_no_client
 from kingslayer.options.limits import cut
 from kingslayer.text.quoting import command_line
 
-HINT: Final = "`kingslayer docs histories` shows what each format looks like"
+HINT: Final = "`kingslayer docs history-files` shows what each format looks like"
 
 INVOKE: Final = 3
 """The type of an invocation, beside OK, FAIL and INFO."""

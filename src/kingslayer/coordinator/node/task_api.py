@@ -2,7 +2,7 @@
 
 | request | body | does |
 |---|---|---|
-| `POST /tasks/ID` | `priority`, `payload`, …, all optional | submits a task; see docs/addons/coordinator.md for its fields |
+| `POST /tasks/ID` | `priority`, `payload`, …, all optional | submits a task; see docs/reference/coordinator-api.md |
 | `GET /tasks/ID` | | returns its status, linearizably |
 | `POST /claims` | `{"worker": …, "capabilities": […]}` | claims the best task |
 | `POST /claims/ID` | the same | claims this task |
