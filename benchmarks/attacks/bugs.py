@@ -2,7 +2,7 @@
 
     python -m benchmarks.attacks.bugs [BUG …]
 
-It searches five times for each bug. A search does a few runs, until one is invalid. Each result is stored
+It searches five times for each bug. A search does a few runs, until one is invalid. Each result is printed and stored
 as soon as it is known, so the command can be interrupted: it measures the bugs that have none. With names, it
 measures those again. All bugs take some four hours on two cores, and those of the system `memory` a few minutes.
 """
@@ -20,7 +20,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from benchmarks.attacks import suite
 from kingslayer.api.errors import ContractError
 from kingslayer.clusters.systems.memory.bugs.election import ELECTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.keyspace import KEYSPACE_BUGS
@@ -50,11 +49,9 @@ The systems `coordinator` and `memory` have bugs that `--option bug=NAME` switch
 `kingslayer systems memory` and `kingslayer systems coordinator` say what each does. No check was written for a single
 bug.
 
-The first table shows what the suite finds by itself. The others give a workload and faults that were chosen for each
-bug. `python -m benchmarks.attacks.bugs` writes this page. It searches five times for each bug, with new seeds
-until a run is invalid. A bug
-without a count was found by all five searches of 0.2.0. `benchmarks/attacks/bugs.jsonl` has the times and
-the anomalies.
+Use them to see what an anomaly looks like, or to try a test of your own. The tables give a workload and faults that
+were chosen for each bug. Some bugs need several seeds. `python -m benchmarks.attacks.bugs` measures how many, and
+writes this page. `python -m benchmarks.attacks.suite` measures which of the coordinator's bugs the short suite finds.
 """
 COLUMNS: Final = "| `--workload` | `--nemesis`, and more options | bugs |\n|---|---|---|\n"
 
@@ -80,8 +77,9 @@ class Target(NamedTuple):
 COORDINATOR: Final = Target(
     "coordinator --backend netns --nodes 3 --interval 2",
     30,
-    """Whole runs do not find three bugs of the [coordinator](coordinator.md): `vote-forgotten`, `commit-on-fewer` and
-`members-not-rolled-back`. `tests/coordinator/` shows them. Only [simulated](#simulated) runs find `append-truncates`.
+    """Whole runs do not find three bugs of the [coordinator](../addons/coordinator.md): `vote-forgotten`,
+`commit-on-fewer` and `members-not-rolled-back`. `tests/coordinator/` shows them.
+Only [simulated](#simulated) runs find `append-truncates`.
 Only a simulated quorum walk with `membership` has found `two-changes-at-once`, and it seldom does.""",
     {
         "vote-not-kept": ("register", "benchmarks/attacks/voter-dies.toml --rate 50"),
@@ -230,13 +228,11 @@ def measured() -> dict[tuple[str, str], dict[str, Any]]:
 
 def page() -> str:
     """Return the page. Bugs that the same run finds share a row."""
-    parts, lines = [HEAD, suite.section()], measured()
+    parts = [HEAD]
     for name, target in TARGETS.items():
         rows: dict[tuple[str, str], list[str]] = {}
         for bug, plan in target.plans.items():
-            found = lines[name, bug]["found"] if (name, bug) in lines else "not measured"
-            count = "" if found == SEARCHES else f" ({found} of {SEARCHES})" if (name, bug) in lines else f" ({found})"
-            rows.setdefault(plan, []).append(f"`{bug}`{count}")
+            rows.setdefault(plan, []).append(f"`{bug}`")
         table = "".join(f"| {workload} | {faults} | {', '.join(bugs)} |\n" for (workload, faults), bugs in rows.items())
         command = (
             f"A search has up to {target.runs} runs of `kingslayer run {target.words} --time-limit {target.run_s}`."
@@ -247,6 +243,7 @@ def page() -> str:
 
 def main(bugs: Sequence[str]) -> None:
     """Measure these bugs, or without names those that have no result."""
+    PAGE.write_text(page())
     lines = measured()
     for name, target in TARGETS.items():
         for bug in target.plans:
@@ -254,7 +251,6 @@ def main(bugs: Sequence[str]) -> None:
                 lines[name, bug] = measure(name, bug)
                 print(lines[name, bug], flush=True)
                 MEASURED.write_text("".join(f"{json.dumps(line)}\n" for line in lines.values()))
-    PAGE.write_text(page())
 
 
 if __name__ == "__main__":

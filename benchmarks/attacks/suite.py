@@ -3,7 +3,8 @@
     python -m benchmarks.attacks.suite [BACKEND [SEED …]]
 
 A session ends at its first invalid run. The seed of a test does not depend on the order of the tests, so the tests that
-have found a bug before come first. Results are stored at once in suite.jsonl, and are not measured again.
+have found a bug before come first. Results are stored at once in build/, and are not measured again. The short suite
+was tuned on these bugs.
 """
 
 from __future__ import annotations
@@ -18,18 +19,10 @@ import pytest
 
 from kingslayer.coordinator.bugs import BUGS
 
-MEASURED = Path(__file__).with_suffix(".jsonl")
+MEASURED = Path(__file__).parents[2] / "build" / "suite-on-deliberate-bugs.jsonl"
 JOBS = 2
 OUT_OF_REACH = ("vote-forgotten", "commit-on-fewer", "members-not-rolled-back")
 """No whole run has found these, even with a schedule of its own. They count as missed, and are not tried."""
-ABOUT = """## The suite
-
-A cell names a test of `pytest --cluster=5 --cluster-system=coordinator --cluster-option=bug=NAME` that found the bug.
-The short suite was tuned on these bugs, but with other seeds. `python -m benchmarks.attacks.suite` measures it.
-This table is of 0.7.0.
-It counts [the three bugs that no whole run finds](#coordinator) as missed, without trying them.
-
-"""
 
 
 class UntilInvalid:
@@ -71,27 +64,27 @@ def measure(backend, seed, bug):
     return {"backend": backend, "seed": seed, "bug": bug, "test": test}
 
 
-def section():
-    """Return the part of docs/reference/bugs.md about the suite."""
+def table():
+    """Return the test that has found each bug, for each backend and seed."""
     cells = {(each["backend"], each["seed"], each["bug"]): each["test"].partition("[")[2][:-1] for each in measured()}
     passes = [*dict.fromkeys(key[:2] for key in cells)]
     rows = [["bug", *(f"{backend}, seed {seed}" for backend, seed in passes)], ["---"] * (len(passes) + 1)]
     rows += ([f"`{bug}`", *(cells.get((*each, bug), "not measured") or "—" for each in passes)] for bug in BUGS)
     found = (sum(bool(cells.get((*each, bug))) for bug in BUGS) for each in passes)
     rows += [[f"**found, of {len(BUGS)}**", *(f"**{count}**" for count in found)]]
-    return ABOUT + "".join(f"| {' | '.join(row)} |\n" for row in rows)
+    return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
 def main(backend="simulated", *seeds):
-    """Measure what is missing, and print how many bugs each seed finds."""
+    """Measure what is missing, and print which bugs each seed finds."""
+    MEASURED.parent.mkdir(exist_ok=True)
     for seed in map(int, seeds or (15,)):
         done = {each["bug"] for each in measured() if (each["backend"], each["seed"]) == (backend, seed)}
         with ProcessPoolExecutor(JOBS, max_tasks_per_child=1) as pool:
             for result in as_completed([pool.submit(measure, backend, seed, bug) for bug in BUGS if bug not in done]):
                 with MEASURED.open("a") as file:
                     print(json.dumps(result.result()), file=file)
-        found = [each for each in measured() if (each["backend"], each["seed"]) == (backend, seed) and each["test"]]
-        print(f"{backend}, seed {seed}: {len(found)} of {len(BUGS)}")
+    print(table())
 
 
 if __name__ == "__main__":

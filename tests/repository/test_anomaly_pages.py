@@ -24,7 +24,7 @@ def test_the_pages_are_up_to_date() -> None:
 
 
 def test_the_page_of_deliberate_bugs_is_up_to_date() -> None:
-    """The page shows what was measured, and names every bug that can be switched on."""
+    """The page shows the planned searches, and names every bug that can be switched on."""
     assert [bug for bug in (*Memory.info.bugs, *Coordinator.info.bugs) if f"`{bug}`" not in bugs.page()] == []
     assert bugs.PAGE.read_text() == bugs.page()
 

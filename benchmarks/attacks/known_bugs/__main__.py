@@ -1,4 +1,9 @@
-"""Search for the published bugs of bugs.toml, and print the table of docs/findings.md."""
+"""Search for the published bugs of bugs.toml, and print which are found.
+
+A server gets a hunt, and a library its test in examples/libraries. An anomaly counts only if it matches the signature
+of the upstream bug. The run that found a server's bug is replayed three times on the fixed version, which is *clean* if
+nothing matches. A hunt does not stop when it has found a bug. The search was tuned on these bugs.
+"""
 
 import os
 import sys

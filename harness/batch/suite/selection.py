@@ -26,7 +26,7 @@ BEST_FIRST: Final = (
 )
 """The order of tests after the life cycles, in the short suite and under `--cluster-budget`.
 
-Those that detect the most deliberately planted bugs come first (see docs/reference/bugs.md).
+Those that detect the most deliberately planted bugs come first (see benchmarks/attacks/suite.py).
 """
 TESTS: Final = 16
 """The short suite is filled up to this many tests."""

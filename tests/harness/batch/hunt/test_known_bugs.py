@@ -33,20 +33,18 @@ def stale(tmp_path_factory):
 
 
 def test_the_rows_name_what_exists():
-    """A misspelt name would make a row fit nothing. The findings name each row."""
+    """A misspelt name would make a row fit nothing."""
     kinds = {
         kind
         for topic in tomllib.loads((ROOT / "src/kingslayer/history/kinds.toml").read_text()).values()
         for kind in topic
     }
-    page = (ROOT / "docs/findings.md").read_text().partition("python -m benchmarks.attacks.known_bugs")[2]
     for row in read_rows():
         fits = row.fits
         assert fits != Fits()
         assert {*fits.kinds} <= kinds
         assert {*fits.workloads} <= {*workloads.WORKLOADS, *workloads.ON_REQUEST}
         assert all(map(re.compile, (fits.says, fits.without, fits.log, fits.no_log, *fits.after)))
-        assert row.name.rpartition("-")[2] in page
 
 
 @pytest.mark.parametrize(
