@@ -1,4 +1,11 @@
-"""Decides which files of a build go to another machine: an SSH host, a dask worker, or a remote Docker engine."""
+"""Decides which files of a build go to another machine: an SSH host, a dask worker, or a remote Docker engine.
+
+It sends the description's folder and the files that the description names. Unless they are named, it leaves out hidden
+files, logs, stores, virtual environments, and caches such as Cargo's target. It also leaves out an unnamed file or
+folder of more than 32 MiB or 5,000 files, except for dask workers. A hidden file may hold secrets or settings, so the
+user must list it in `files` or `local_files`, unless it is a tool's, such as .git. SSH hosts and remote engines get a
+folder that a compose file mounts as a whole.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,20 @@
 
 The server runs as the user, so it can read each file and connect to each socket that it sees. But a file that it
 misses may change the build: the shell then takes the next `python3` on the PATH, and the loader the next library.
+
+It sees these, read-only:
+
+- /usr, /etc, the loader's library folders, and the packages of Nix, Guix and Snap.
+- The repository around the description, or else the description's folder. A home or a folder such as /tmp never counts
+  as one: the server then gets only the named files and that folder's Python modules. That gets a warning, and so does a
+  link that leaves the repository, unless `files` or `local_files` lists it.
+- The programs on the PATH with their libraries: ~/.cargo/bin, but not the rest of ~/.cargo. Their settings and keys
+  stay hidden, except for a JDK's security policy and logging defaults, and conda's root certificates.
+- The tools that its commands and scripts name, with their conf, ssl, share and include.
+- Its interpreter or toolchain, also under pyenv, uv, conda or rustup, with its virtual environment and editable
+  packages.
+- `files`, and the paths in commands, `env` and `config`. A socket, a path below /run, or a file directly in /tmp must
+  be in `files`.
 """
 
 from __future__ import annotations

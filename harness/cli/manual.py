@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from importlib import resources
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -11,6 +13,7 @@ from kingslayer import release
 from kingslayer.text.terminal import say
 
 FIRST_PAGE: Final = "getting-started"
+SCHEMA_FILE: Final = "kingslayer.schema.json"
 PARTS: Final = {
     "start": "Start",
     "guides": "Guides",
@@ -79,6 +82,16 @@ def pages() -> dict[str, Path]:
     return by_name
 
 
+def schema() -> str:
+    """Return the JSON Schema of a description, which benchmarks/manual/schema.py generates."""
+    return (resources.files("kingslayer.harness") / "templates" / "editor" / SCHEMA_FILE).read_text("utf-8")
+
+
+def _text_of(page: Path) -> str:
+    """Return a page without the comment with which a generated page begins."""
+    return re.sub(r"\A<!--.*-->\n", "", page.read_text("utf-8"))
+
+
 def _list_pages(by_name: dict[str, Path]) -> None:
     """Print the name and the title of each page, part by part. The index of the anomalies stands for their pages."""
     first_page_first = {FIRST_PAGE: by_name[FIRST_PAGE]} | by_name
@@ -86,7 +99,7 @@ def _list_pages(by_name: dict[str, Path]) -> None:
         say(f"{part}:")
         for name, path in first_page_first.items():
             if path.parent.name == folder or (name, folder) == ("anomalies", "reference"):
-                title = path.read_text("utf-8").splitlines()[0].lstrip("# ")
+                title = _text_of(path).splitlines()[0].lstrip("# ")
                 say(f"  {name:20}{title}")
 
 
@@ -100,12 +113,24 @@ def _name_of(target: str) -> str:
 
 @click.command("docs")
 @click.argument("page", required=False)
-def docs(page: str | None) -> None:
+@click.option(
+    "--schema",
+    "wants_schema",
+    is_flag=True,
+    help=f"Print the JSON Schema of kingslayer.toml. For an editor, save it beside that file as {SCHEMA_FILE}.",
+)
+def docs(page: str | None, wants_schema: bool = False) -> None:
     """Print a page of the manual, or list the pages.
 
     PAGE is a name such as getting-started, or the target of a link in another page.
     """
     from kingslayer.api.errors import UsageError
+
+    if wants_schema:
+        if page is not None:
+            raise UsageError("--schema takes no page", f"run `kingslayer docs --schema > {SCHEMA_FILE}`")
+        click.echo(schema(), nl=False)
+        return
 
     by_name = pages()
     if page is None:
@@ -113,4 +138,4 @@ def docs(page: str | None) -> None:
         return
     if not (page_file := by_name.get(_name_of(page))):
         raise UsageError(f"the manual has no page {page!r}", "`kingslayer docs` lists the pages")
-    say(page_file.read_text("utf-8").rstrip())
+    say(_text_of(page_file).rstrip())

@@ -12,6 +12,7 @@ from typing import Final
 import click
 
 from kingslayer.api.errors import UsageError
+from kingslayer.harness.cli.manual import SCHEMA_FILE, schema
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.text.terminal import say
 
@@ -60,11 +61,19 @@ def system(name: str, toml: bool, kind: str | None = None, program: bool = False
     templates = {template.name: template for template in (shipped / folder).iterdir()}
     if program:  # these templates keep the stand-in server, and replace the description
         templates |= {template.name: template for template in (shipped / f"{kind}_program").iterdir()}
+    files = {}
+    for file_name, template in sorted(templates.items()):
+        text = Template(template.read_text(encoding="utf-8")).substitute(substitutions)
+        files[file_name.removesuffix(".in").replace("NAME", module)] = text
+    if toml:  # Taplo, and editors that use it, take the schema from this first line
+        files["kingslayer.toml"] = f"#:schema ./{SCHEMA_FILE}\n{files['kingslayer.toml']}"
+        files[SCHEMA_FILE] = schema()
+
     try:
         Path(name).mkdir()
-        for _, template in sorted(templates.items()):
-            path = Path(name, template.name.removesuffix(".in").replace("NAME", module))
-            path.write_text(Template(template.read_text(encoding="utf-8")).substitute(substitutions), encoding="utf-8")
+        for file_name, text in files.items():
+            path = Path(name, file_name)
+            path.write_text(text, encoding="utf-8")
             say(f"wrote {path}")
     except OSError as error:
         raise UsageError(f"cannot create {name}: {error.strerror}", "choose another name or folder") from error

@@ -132,7 +132,7 @@ def commands(page: Path, program: str) -> list[list[str]]:
     lines = [line for block in blocks(page, "") for line in block.replace("\\\n", " ").splitlines()] + inline(page)
     lines += [command for command, _ in samples(page)]
     found = [shlex.split(line, comments=True) for line in lines if line.startswith(f"{program} ")]
-    return [words[1:] for words in found]
+    return [words[1 : words.index(">") if ">" in words else None] for words in found]
 
 
 def every_command(group: click.Group = cli) -> Iterator[click.Command]:
@@ -348,7 +348,7 @@ def test_messages_name_pages_by_the_command_that_prints_them() -> None:
     texts += [" ".join((command.help or "").split()) for command in cli.commands.values()]
     texts += strings_of_the_product()
     assert [text for text in texts if re.search(r"\bdocs/[\w/-]+\.md", text)] == []
-    assert set(re.findall(r"`kingslayer docs ([^`]+)`", "\n".join(texts))) <= manual.pages().keys()
+    assert set(re.findall(r"`kingslayer docs (?!--)([^`]+)`", "\n".join(texts))) <= manual.pages().keys()
 
 
 def test_the_command_prints_only_pages() -> None:
@@ -377,7 +377,7 @@ def test_the_command_and_the_site_know_the_pages_of_earlier_releases() -> None:
     redirects = tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["plugins"]["redirects"]["redirect_maps"]
     for name in RELEASED_PAGES.split():
         page = ROOT / "docs" / redirects.get(f"{name}.md", f"{name}.md")
-        assert CliRunner().invoke(cli, ["docs", f"{name}.md"]).output == page.read_text(), name
+        assert CliRunner().invoke(cli, ["docs", f"{name}.md"]).output == manual._text_of(page), name
     assert not manual.MERGED.keys() & manual.pages().keys()
 
 

@@ -16,7 +16,17 @@ from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import SendStep, step_of
 
 MOVE_LEADER: Final = "move-leader"
-NAMES: Final = ("snapshot", "compact", "defragment", MOVE_LEADER)
+NAMES: Final = {
+    "snapshot": "Makes the node take a snapshot.",
+    "compact": "Makes the node drop old revisions.",
+    "defragment": "Makes the node rewrite its database.",
+    MOVE_LEADER: (
+        "Makes the leader hand over to the node that the `{member.…}` placeholders describe. It needs `[status]`, "
+        "because kingslayer verifies that the leader has changed. `{member.id}` comes from `[members]`, or else from "
+        "`[status]`."
+    ),
+}
+"""The entries of [actions] that `--nemesis admin` performs, each with its text for the manual."""
 MOVE_S: Final = 5.0
 """How long to wait for a new leader after a leadership transfer was accepted."""
 POLL_S: Final = 0.05

@@ -11,7 +11,8 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.api.stores import Store
 from kingslayer.clusters.systems.described import postgres
-from kingslayer.clusters.systems.described.description import Description, ServiceTable
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.keys import ServiceTable
 from kingslayer.clusters.systems.described.postgres_pair import PostgresPair
 from kingslayer.clusters.systems.described.services import CommandService, Service
 from kingslayer.clusters.systems.described.starter import Starter

@@ -5,6 +5,19 @@ server. So every fault works, and a server that is killed comes back with its ad
 
 A *one-shot* service, such as a migration, runs to its end before others start. A *supporting* service, such as a
 database, keeps running on a machine that is not a node.
+
+These keys of a service apply, besides its image, command, environment, `user`, `group_add` and `working_dir`:
+
+- `healthcheck`: if a service waits for it with `service_healthy`, the check runs at its own times, or as soon as the
+  service listens on a port. It waits at most 10 s between tries, gets at least 5 s for each, and may keep failing until
+  `timeout_s`. A supporting service must become healthy even if it is optional, or if nothing waits for that.
+- `depends_on` and `links` set the order of the start. A dependency with `required: false` is left out if its profile or
+  its image is missing, and may fail if it is one-shot. With `services` in [server], any dependency is left out, with a
+  warning, if its image is missing or it cannot have a machine of its own, unless it has a table.
+- The names of services and containers, `hostname`, `domainname` and `aliases` resolve to the nodes' addresses, also as
+  NAME.NETWORK. A name that replicas share resolves to the first replica. `extra_hosts` applies. A fixed IP address in a
+  command, a variable or a config's `content` becomes the address of that service's node.
+- COMPOSE_PROFILES selects the `profiles`. `services` in [server] may name a service of any profile.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""The volumes, secrets and configs of a Compose service."""
+"""The volumes, secrets and configs of a Compose service.
+
+Each node gets its own copy of a mounted file or folder, with its content, owners and modes. Any other volume starts
+with the image's content at that path, and so does a mounted folder that does not exist. A volume or working folder that
+the image lacks belongs to the server's user. A tmpfs is empty at each start. Secrets and configs come from a file, from
+`content` or from a variable.
+
+Running containers share no files. So a shared volume that starts empty is refused, unless its name or path says that it
+holds logs. A shared file, or a shared folder with files, is refused if a server stores data in it during the boot. What
+a one-shot service writes into a volume, up to 4 MiB, reaches the services that mount the volume.
+"""
 
 from __future__ import annotations
 

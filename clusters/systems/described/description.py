@@ -7,20 +7,24 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal
-
-import msgspec
+from typing import Any, Final
 
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import Features
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.protocols import Node
-from kingslayer.api.system_info import FAILOVER_MAX_S, SystemInfo
+from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.features import leaves_expiry_open, take_features, with_lazy_expiry
+from kingslayer.clusters.systems.described.keys import (
+    ClientTable,
+    DescriptionFile,
+    LeaseTable,
+    ServerTable,
+    ServiceTable,
+)
 from kingslayer.clusters.systems.described.own import OwnTable, take_own_tables
-from kingslayer.clusters.systems.described.requests import HttpDefaults
-from kingslayer.clusters.systems.described.tables import NAME, PAGE, VERSION, require_known, table
+from kingslayer.clusters.systems.described.tables import PAGE, require_known, table
 from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.loading import faults_in_files, primitives_of
@@ -32,141 +36,15 @@ OF_A_MEMBER: Final = ("member.name", "member.ip", "member.index", "member.index0
 LEADERSHIP: Final = "leadership"
 """The facet of servers that only elect a leader. A client program needs no methods for it."""
 MEMBER_ID: Final = "member.id"
-LEASE_S_MAX: Final = 600
 _RESERVED: Final = (*OF_ONE_NODE, *OF_THE_CLUSTER, "version", "seed", "client")
 _OF_CLIENTS: Final = ("access", "freeze", "cut", "reset", "silence", "lose-request", "lose-answer", "delay-answer")
 """The faults that hit only clients and their connections."""
-
-Words = str | list[str]
-"""A command line, either as one string or as a list of arguments."""
-
-
-class ServerTable(msgspec.Struct, kw_only=True):
-    """[server]: how the server of each node starts."""
-
-    start: Words | None = None
-    first: Words | None = None
-    join: Words | None = None
-    image: str | None = None
-    compose: str | Annotated[list[str], msgspec.Meta(min_length=1)] | None = None
-    unprivileged: bool = False
-    services: list[str] = []
-    ignore: list[str] = []
-    env: dict[str, str | int] = {}
-    files: list[str] = []
-    local_files: list[str] = []
-    config: dict[str, str] = {}
-    peer: str = "{ip}"
-    separator: str = ","
-    setup: Any = None
-    ready: Any = None
-    raw_sockets: bool = False
-    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 30.0
-    log_patterns: dict[Annotated[str, msgspec.Meta(min_length=1)], str] = {}
-    log_excuses: list[str] = []
-    leader_lines: list[str] = []
-    follower_lines: list[str] = []
-    work_lines: list[str] = []
-    stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
-
-
-class ServiceTable(msgspec.Struct, kw_only=True):
-    """[services.NAME]: a database or another server that the nodes share."""
-
-    system: str | None = None
-    nodes: Annotated[int, msgspec.Meta(ge=1, le=9)] = 1
-    options: dict[str, str | bool | int | float] = {}
-    image: str | None = None
-    init: Words | None = None
-    start: Words | None = None
-    env: dict[str, str | int] = {}
-    files: list[str] = []
-    config: dict[str, str] = {}
-    ready: Any = None
-    migrate: Any = None
-    survives: list[Literal["kill"]] | None = None
-    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 60.0
-
-    @property
-    def is_of_compose(self) -> bool:
-        """Whether the compose file, rather than this table, defines how the service starts."""
-        return self.system is None and self.start is None and self.image is None
-
-    def members(self, name: str) -> tuple[str, ...]:
-        """Return the machines of its servers: db1, db2 and so on, or only db."""
-        return (name,) if self.nodes == 1 else tuple(f"{name}{number + 1}" for number in range(self.nodes))
-
-    @property
-    def has_several_addresses(self) -> bool:
-        """Whether the nodes talk to each member. PostgreSQL's members are behind one address."""
-        return self.nodes > 1 and self.system != "postgres"
-
-    def placeholders(self, name: str) -> list[str]:
-        """Return the names of the placeholders for its addresses. Only a built-in system has a known port."""
-        endpoints = [f"{name}.endpoints"] if self.system else []
-        members = self.members(name) if self.has_several_addresses else ()
-        return [name, *endpoints, *members]
-
-
-class ClientTable(HttpDefaults, kw_only=True):
-    """[client]: how operations get to a server. Its tables of HTTP requests are in Description.requests."""
-
-    speaks: str | None = None
-    program: Words | None = None
-    facets: Sequence[str] = ()
-    cas: bool = True
-    reuse: bool = False
-    env: dict[str, str | int] = msgspec.field(default_factory=dict)
-
-
-class LeaseTable(msgspec.Struct, kw_only=True):
-    """[lease]: the lease in a store by which the nodes elect their leader."""
-
-    key: Annotated[str, msgspec.Meta(min_length=1, max_length=200)]
-    ttl_s: Annotated[float, msgspec.Meta(gt=0, le=LEASE_S_MAX)]
-    job_s: Annotated[float, msgspec.Meta(gt=0, le=FAILOVER_MAX_S)] | None = None
-    record: Any = None
-
-
-class _File(msgspec.Struct, kw_only=True):
-    name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
-    version: Annotated[str, msgspec.Meta(pattern=VERSION)] = "dev"
-    extends: str | list[str] | None = None
-    options: dict[str, str | int | list[str | int]] = {}
-    secrets: dict[str, str] = {}
-    nodes_min: Annotated[int, msgspec.Meta(ge=1, le=9)] | None = None
-    survives: list[str] = []
-    without: list[str] = []
-    detects_damage: bool = False
-    outlives_full_disk: bool = False
-    no_errors: bool = False
-    fencing: bool = False
-    available: bool = False
-    stateless: bool = False
-    not_in_all: dict[str, str] = {}
-    small: dict[str, str | int | float | Annotated[list[str | int | float], msgspec.Meta(min_length=1)]] = {}
-    failover_s: Annotated[float, msgspec.Meta(ge=0, le=FAILOVER_MAX_S)] = 0.0
-    exclusive_s: Annotated[float, msgspec.Meta(ge=0.5, le=FAILOVER_MAX_S)] | None = None
-    open_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
-    silent_session_s: Annotated[float, msgspec.Meta(ge=0, le=60)] | None = None
-    services: dict[str, Any] = {}
-    server: Any
-    lease: Any = None
-    client: Any = None
-    status: Any = None
-    members: Any = None
-    digest: Any = None
-    actions: dict[str, Any] = {}
-    faults: dict[str, Any] = {}
-    upgrade: Any = None
-    files: dict[Literal["log", "database"], list[str]] = {}
-
 
 KEY_PLACES: Final = {
     **dict.fromkeys(Features.__struct_fields__, "to the table of its operations, such as [client.lock]"),
     **dict.fromkeys(ServerTable.__struct_fields__, "to [server]"),
     **dict.fromkeys(("job_s", "record"), "to [lease]"),
-    **dict.fromkeys(_File.__struct_fields__, "to the top of the file, above the first table"),
+    **dict.fromkeys(DescriptionFile.__struct_fields__, "to the top of the file, above the first table"),
 }
 """Where a misplaced key must go."""
 
@@ -319,7 +197,7 @@ def read_description(file: str) -> Description:
             f"{file} describes the workers of a library, not a system", "test them with `kingslayer run` or pytest"
         )
 
-    document = table(content, _File, file)
+    document = table(content, DescriptionFile, file)
     used_placeholders = frozenset(templates.names_in(content))  # the steps below take the content apart
     raw_client = {} if document.client is None else document.client
     primitives = primitives_of(document.extends or (), lambda: Path(file).parent, f"{file}: extends")
@@ -393,7 +271,7 @@ def _take_requests(client_table: Any, file: str) -> dict[str, Any]:
     return {name: client_table.pop(name) for name in BUILT_IN if name in client_table}
 
 
-def _option_defaults(document: _File, file: str) -> dict[str, str]:
+def _option_defaults(document: DescriptionFile, file: str) -> dict[str, str]:
     """Validate [options], and return the default of each option: its only value, or the first of its list."""
     defaults = {}
     for name, setting in document.options.items():
@@ -409,7 +287,7 @@ def _option_defaults(document: _File, file: str) -> dict[str, str]:
     return defaults
 
 
-def _check_globs(document: _File, file: str) -> None:
+def _check_globs(document: DescriptionFile, file: str) -> None:
     """Raise UsageError if a glob of [files] could let the fault `damage` corrupt a file outside a node's folder."""
     for globs in document.files.values():
         for glob in globs:
@@ -491,7 +369,7 @@ def _without_client_faults(description: Description) -> Description:
     return replace(description, info=replace(description.info, not_in_all=skipped))
 
 
-def _services(document: _File, file: str) -> dict[str, ServiceTable]:
+def _services(document: DescriptionFile, file: str) -> dict[str, ServiceTable]:
     """Parse the [services.NAME] tables. Each name becomes a placeholder and a machine, so it must be free."""
     taken = (*_RESERVED, *document.options)
     for name in document.services:
@@ -515,7 +393,7 @@ def _services(document: _File, file: str) -> dict[str, ServiceTable]:
     return services
 
 
-def _secrets(document: _File, file: str) -> dict[str, str]:
+def _secrets(document: DescriptionFile, file: str) -> dict[str, str]:
     """Validate [secrets]. No error quotes a variable's name, because the user may have put the value there."""
     taken = (*_RESERVED, *document.options, *document.services)
     for name, variable in document.secrets.items():
@@ -534,7 +412,7 @@ def default_name(file: str) -> str:
     return (path.parent.resolve().name if path.stem == "kingslayer" else path.stem) or "server"
 
 
-def _info(document: _File, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
+def _info(document: DescriptionFile, server: ServerTable, client: ClientTable, register: Any) -> SystemInfo:
     """Collect the properties that a TOML file declares about its system. `register` is [client.register], or None."""
     has_register_requests = isinstance(register, dict)
     used_placeholders = templates.names_in([server.start, server.first, server.setup, server.env, server.config])
@@ -574,7 +452,7 @@ def _info(document: _File, server: ServerTable, client: ClientTable, register: A
     )
 
 
-def _take_digest_lines(document: _File, file: str) -> Sequence[str]:
+def _take_digest_lines(document: DescriptionFile, file: str) -> Sequence[str]:
     """Remove and return `lines` of [digest]: the regular expressions that find data checksums in server logs.
 
     The table is dropped if that leaves it empty, because its other keys mean that nodes can be asked for a checksum.

@@ -2,15 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
+
+import msgspec
 
 from kingslayer.api.errors import unreadable
 from kingslayer.api.protocols import Node, NodeDigest
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.steps import Question, step_of
+from kingslayer.clusters.systems.described.tables import Step
 from kingslayer.clusters.systems.described.templates import Values
+
+
+class DigestLocations(msgspec.Struct, kw_only=True):
+    """Where a response has a checksum and its position."""
+
+    at: str
+    """The [location](#results) of a log index."""
+    digest: str
+    """The location of the checksum. Nodes at the same index must have the same checksum."""
+
+
+class DigestTable(DigestLocations, kw_only=True):
+    """With this table, kingslayer [compares the replicas](checks.md#how-replicas-are-compared) throughout each run.
+
+    It has [a request](#requests) or a `command` with `at` and `digest`, or `lines`, or both.
+    """
+
+    earlier: Step = None
+    """A step such as `"GET /digest?index={at}"`, if the index keeps growing even without clients.
+
+    kingslayer then asks one node for its checksum, and the others for theirs at the same index.
+    """
+    lines: str | Sequence[str] = ()
+    r"""Regular expressions for a checksum that the server logs after each whole entry that it applies:
+    `'applied (?P<at>\d+) hash (?P<digest>\w+)'`. An anomaly then names the first index at which two replicas differ. A
+    group `key` tells several replicated logs apart.
+    """
 
 
 class Digests:
@@ -35,7 +65,7 @@ class Digests:
         if isinstance(raw, dict):
             earlier = raw.get("earlier")
             raw = {key: value for key, value in raw.items() if key != "earlier"}
-        self._newest = Question(raw, description, where, {"at": None, "digest": None})
+        self._newest = Question(raw, description, where, DigestLocations)
         self._earlier = None if earlier is None else step_of(earlier, description, f"{where} earlier", ["at"])
 
     async def ask(self, node: Node, at: Any = None) -> NodeDigest:

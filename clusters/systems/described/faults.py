@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Any, Final, cast
+from typing import Annotated, Any, Final, cast
 
 import msgspec
 
@@ -15,25 +15,50 @@ from kingslayer.clusters.systems.described import actions, templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.members import MembershipHost
 from kingslayer.clusters.systems.described.steps import step_of
-from kingslayer.clusters.systems.described.tables import require_keys, table
+from kingslayer.clusters.systems.described.tables import require_keys, shape, table
 from kingslayer.history.effects import Effect
 
 STEPS: Final = ("do", "took", "heal")
 ON_NODE: Final = "on_node"
 OF_LEADER: Final = ("leader.name", "leader.ip")
 
+StepOfFault = Annotated[Any, shape("step-of-fault")]
+
+
+class OnNodeTable(msgspec.Struct, kw_only=True):
+    """A step of a fault that runs on the node."""
+
+    on_node: str
+    """A line for `sh`, which runs on the node, in its folder. For a server in an image, it runs beside the image."""
+
 
 class FaultTable(msgspec.Struct, kw_only=True):
-    """[faults.NAME]. `kingslayer.fault` describes the settings."""
+    """A fault of your own. `--nemesis all` and the suite include it, unless `not_in_all` has it or `survives` lacks it.
 
-    do: Any
-    took: Any = None
-    heal: Any = None
+    `do`, `took` and `heal` run for all nodes of the fault at once. Each is a [step](#steps), or a table with `on_node`.
+    It may use `{leader.ip}` and `{leader.name}`, and then waits until a leader is known.
+    """
+
+    do: StepOfFault
+    """The action. It is repeated only while it certainly does nothing, as when the connection is refused."""
+    took: StepOfFault = None
+    """The proof that the action had its effect. It is repeated until it succeeds."""
+    heal: StepOfFault = None
+    """Ends the fault. It is repeated until it succeeds, and also follows a failed action."""
     target: str | list[str] = "one"
+    """`one`, `leader`, `minority`, `majority`, `all` or `all-but-leader`. From a list, each fault draws one."""
     effects: str | list[str] = []
+    """What the fault does to a server, which decides [what it excuses](checks.md#excuses).
+
+    `kills` and `restarts` include `signals`, so the action may end the server in any way. If an effect lets a server
+    stop, the heal starts it again.
+    """
     while_stopped: bool = False
+    """Whether the server is killed before `do`, and started after `took`. It is also stopped for `heal`."""
     shares: str | list[str] = []
+    """With `"servers"`, faults such as `kill` may hit its nodes meanwhile. With `"access"`, the fault `access` may."""
     timeout_s: float = TIMEOUT_S
+    """The time limit for each of the three steps, up to 120."""
 
 
 def faults_of(description: Description) -> list[OwnFault]:
@@ -116,7 +141,7 @@ def _step(raw: Any, description: Description, where: str) -> FaultStep:
 
 
 def _shell_line(raw: dict[str, Any], description: Description, where: str) -> str:
-    require_keys(raw, [ON_NODE], (), where)
+    require_keys(raw, OnNodeTable.__struct_fields__, (), where)
     line = raw[ON_NODE]
     if not (isinstance(line, str) and line.strip()):
         raise UsageError(f"{where} {ON_NODE} is not a command", 'write a line for the shell, such as "rm -r cache"')

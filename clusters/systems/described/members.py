@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Annotated, Any, Final, Protocol
 
 import msgspec
 
@@ -19,7 +19,7 @@ from kingslayer.clusters.systems.described.description import MEMBER_ID, OF_A_ME
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import Question, SendStep, step_of
-from kingslayer.clusters.systems.described.tables import table
+from kingslayer.clusters.systems.described.tables import Step, shape, table
 from kingslayer.clusters.systems.described.templates import Values
 from kingslayer.clusters.systems.shared.members import ANSWER_TIMEOUT_S, CHANGE_TIMEOUT_S, POLL_S, erase
 from kingslayer.clusters.systems.shared.server import LOG, log_tail
@@ -33,12 +33,57 @@ LEADER_REFUSAL_S: Final = 1.5
 """The same for the leader, which many servers never remove."""
 
 
-class _MembersTable(msgspec.Struct, kw_only=True):
-    list: Any
-    remove: Any
-    announce: Any = None
-    add: Any = None
+class MembersTable(msgspec.Struct, kw_only=True):
+    """How members leave and join, for [`--nemesis membership`](faults.md#membership).
+
+    The table needs `announce` or `add`, or else `join` or `first` in `[server]`, and does not work with a compose file.
+    With `announce` or `add`, a removed member must not come back by itself.
+
+    kingslayer sends each [step](#steps) to one node after the other until it succeeds, so it need not know the leader.
+    A step may be repeated: list an error such as "already a member" under `ok`. `{ip}` is the node that is asked.
+    `{member.name}`, `{member.ip}`, `{member.index}`, `{member.index0}` and `{member.peer}` describe the node that
+    leaves or joins.
+
+    A joining node starts with `join` of `[server]`, or else with `start`. There, `{peers}`, `{others}` and `{count}`
+    include the nodes that are removed at the moment. If your server needs the exact list, start it with a script that
+    asks `{first}`.
+    """
+
+    list: Annotated[Any, shape("member-list")]
+    """The step that returns the members. Every node must answer it."""
+    remove: Step
+    """The step that removes a member.
+
+    kingslayer deletes its data once a majority no longer lists it. If the step fails on every node for 8 s, the removal
+    counts as refused, and the run goes on.
+    """
+    announce: Annotated[Any, shape("steps")] = None
+    """The step, or a list of tables for several, that adds the member before its server starts, as etcd requires."""
+    add: Annotated[Any, shape("steps")] = None
+    """The step, or a list of tables for several, that adds or promotes the member after its server has started."""
     committed: bool = False
+    """Whether `remove` succeeds only after the change is committed.
+
+    A removal then counts as soon as the node that accepted it no longer lists the member, which exposes a new leader
+    that drops the change.
+    """
+
+
+class MemberLocations(msgspec.Struct, kw_only=True):
+    """Where the response to `list` has the members.
+
+    Each must contain its node's address or name, or equal its `{index}`.
+    """
+
+    result: str = ""
+    """The location of an array, an object, or lines of text; by default the whole response.
+
+    Each entry of an object has the locations `/key` and `/value`.
+    """
+    node: str = ""
+    """The location of the member's own address within an entry, if the entry also mentions other nodes."""
+    id: str = ""
+    """The location of `{member.id}` within an entry."""
 
 
 class MembershipHost(Protocol):
@@ -74,7 +119,7 @@ class DescribedMembers:
         self._status = status
         where = description.where("members")
         self.where = where
-        settings = table(description.members, _MembersTable, where)
+        settings = table(description.members, MembersTable, where)
         server = description.server
         if server.compose is not None:
             raise UsageError(
@@ -86,7 +131,7 @@ class DescribedMembers:
             raise UsageError(f"{where} does not say how a node joins the cluster", hint)
 
         # Each path defaults to "", which selects the whole response or the whole list item.
-        self._list = Question(settings.list, description, f"{where} list", {"result": "", "node": "", "id": ""})
+        self._list = Question(settings.list, description, f"{where} list", MemberLocations)
         self.has_ids = isinstance(settings.list, dict) and "id" in settings.list
         placeholders = (*OF_A_MEMBER, MEMBER_ID) if self.has_ids else OF_A_MEMBER
         self._remove = step_of(settings.remove, description, f"{where} remove", placeholders)

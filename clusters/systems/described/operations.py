@@ -48,6 +48,19 @@ LEASE: Final = "lease"
 OLD_VERSION: Final = "old.version"
 """The placeholder for the expected version in a compare-and-set. Its value comes from an earlier `read`."""
 
+EXTRA_REQUESTS: Final = {
+    CREATE: (
+        "For a register: the request for a `cas` that expects no value. Without it, that `cas` sends null as `{old}`, "
+        "and the version of the missing key, by default 0, as `{old.version}`. Write `false` if the server cannot "
+        "create a key conditionally. The workloads `set` and `append` then cannot run, nor can they without `cas`."
+    ),
+    SESSION: (
+        "Opens a client session before each `acquire`, `try_acquire`, `campaign` or `claim`. Its result is `{session}` "
+        "in that request, and in all later ones about the same grant."
+    ),
+}
+"""The requests that are no methods of a facet, each with its text for the manual."""
+
 NEVER_REFUSED: Final = ("write", "enqueue", "acknowledge")
 """The methods that return nothing and cannot be refused, so their `result` key is ignored."""
 
@@ -62,15 +75,38 @@ EXTRA_KEYS: Final = {
 """The method-specific TOML keys that a request may have, such as `version` for `read`, by method name."""
 
 
-class _OperationTable(RequestTable, kw_only=True):
+class OperationTable(RequestTable, kw_only=True):
+    """The request of an operation, and where its response has the result.
+
+    A *location* is a JSON Pointer such as `/kvs/0/value`, or `header:NAME`. Append `:text`, `:base64` or `:hex` to
+    decode the value. If a response has nothing there, the outcome is unknown, and the verdict lists the response.
+    """
+
     result: str | dict[str, str] | None = None
+    """The location of the result; by default the whole body.
+
+    For an operation that only succeeds or is refused, `false` there means `no`. A grant has a location for each field:
+    `{ id = "/lease", token = "/revision" }`. Without `id`, its id is the `{session}` or `{client}` that the request
+    sends. `campaign` may have a field `lease`, for `{leadership.lease}`. `write`, `enqueue` and `acknowledge` ignore
+    this key.
+    """
     observed: str | None = None
+    """For `cas`: the location of the current value in a refusal."""
     version: str | None = None
+    """For `read`: the location of the version, which `cas` sends as `{old.version}`."""
     receipt: str | None = None
+    """For `dequeue`: the location of the value that `acknowledge` sends as `{receipt}`."""
     offset: str | None = None
+    """For `poll`: the location of the offset within each item of the result.
+
+    Without `offset` and `message`, each item must be a pair `[offset, message]`.
+    """
     message: str | None = None
+    """For `poll`: the location of the message within each item."""
     first_offset: Literal[0, 1] | None = None
+    """For `send`: 0 if the server's offsets begin at 0. The history then shows each offset plus 1."""
     states: dict[str, Literal["submitted", "claimed", "completed", "failed"]] | None = None
+    """For the `status` of a task: maps your names of states to `submitted`, `claimed`, `completed` and `failed`."""
 
 
 class HttpOperation:
@@ -94,7 +130,7 @@ class HttpOperation:
     """
 
     def __init__(self, method: Method, raw: Any, defaults: HttpDefaults, known: Collection[str], where: str) -> None:
-        settings = table({"request": raw} if isinstance(raw, str) else raw, _OperationTable, where)
+        settings = table({"request": raw} if isinstance(raw, str) else raw, OperationTable, where)
         known = [*_placeholders(method), "client", *known]
         self.request = RequestTemplate(settings, defaults, known, where)
         self.paths = _extra_paths(method, settings, known, where)
@@ -115,7 +151,7 @@ class HttpOperation:
             hint = 'give the location of the id, as in result = { id = "/lease" }, or send {client} as the owner'
             raise UsageError(f"{where} does not say where to find the id of the lock grant in the response", hint)
 
-    def _parse_result(self, method: Method, settings: _OperationTable, known: Collection[str], where: str) -> None:
+    def _parse_result(self, method: Method, settings: OperationTable, known: Collection[str], where: str) -> None:
         """Parse the key `result`, whose meaning depends on what the method returns.
 
         It locates a success flag if the method returns nothing, the fields of a struct, or else the whole value.
@@ -266,7 +302,7 @@ def _session_placeholder(name: str, raw: Mapping[str, Any]) -> list[str]:
 
 
 def _extra_paths(
-    method: Method, settings: _OperationTable, known: Collection[str], where: str
+    method: Method, settings: OperationTable, known: Collection[str], where: str
 ) -> dict[str, ResponsePath]:
     """Parse a request's response paths other than `result`. Raise UsageError for a key of another method."""
     paths = {}

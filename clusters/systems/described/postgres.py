@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.answers import answered_by_caller
-from kingslayer.clusters.systems.described.description import ServiceTable
+from kingslayer.clusters.systems.described.keys import ServiceTable
 
 NAME: Final = "postgres"
 SURVIVES: Final = ("kill",)

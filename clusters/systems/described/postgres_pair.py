@@ -3,6 +3,14 @@
 This module is the operator. No acknowledged commit is lost, because it promotes only a standby that is in sync, and
 lets a primary commit alone only while its standby cannot be promoted. A former primary never serves again: the front
 leaves it before the promotion, and it returns as a new copy of its successor.
+
+A third machine, the front, forwards the address to the primary. When a fault kills, pauses or cuts off the primary, the
+standby is promoted. After a kill, the old connections are closed at once. After a pause or a partition, they are silent
+until the heal resets them, and with `silent_session_s` they stay silent. The heal waits until the former primary is a
+synchronous standby. While a fault keeps the standby away, the primary commits alone.
+
+Commits wait only for this standby, never for the user's own followers. The failover ignores the user's defaults for a
+database or a role.
 """
 
 from __future__ import annotations
@@ -18,7 +26,8 @@ from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.nodes import Node
 from kingslayer.api.stores import Store
 from kingslayer.clusters.systems.described import postgres, postgres_front
-from kingslayer.clusters.systems.described.description import Description, ServiceTable
+from kingslayer.clusters.systems.described.description import Description
+from kingslayer.clusters.systems.described.keys import ServiceTable
 from kingslayer.clusters.systems.described.services import POLL_S, CommandService, Service
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.templates import Values

@@ -46,21 +46,44 @@ class HttpDefaults(msgspec.Struct, kw_only=True):
     """The keys that [client] sets for all requests, and that a request can set for itself."""
 
     port: GivenPort | None = None
+    """The port of a request that names none. If each node has its own, write `"700{index}"` or `[7001, 7002, 7003]`."""
     headers: dict[str, str] = {}
+    """HTTP headers."""
     ok: Answers = None
+    """The responses that mean that the operation happened. By default 200, 201 and 204."""
     fail: Answers = None
+    """The responses that mean that it did not happen, and never will. A wrong entry here can cause false anomalies."""
     not_leader: Answers = None
+    """As `fail`, and clients then look for the leader."""
     redirect: str | None = None
+    """Where a `not_leader` response names the leader. By default `header:Location`."""
 
 
 class RequestTable(HttpDefaults, kw_only=True):
-    """The TOML table that defines one HTTP request; see docs/reference/description.md."""
+    """One HTTP request, and what its responses mean.
+
+    An entry of `ok`, `no`, `fail` or `not_leader` is an HTTP status, or a status and a text that the body must contain:
+    `no = [404, "200 false"]`. A response that is not listed leaves the outcome unknown. If several entries match, one
+    with text beats a bare status, and then one of the request beats one of `[client]`. Any remaining tie goes to the
+    first of `not_leader`, `no`, `fail` and `ok`.
+    """
 
     request: str
+    """The method, an optional port and the path: `"GET :7000/keys/{key}"`.
+
+    If the server names a grant, a claim or a session by a URL, begin the path with that placeholder:
+    `"DELETE {grant.id}"`. The request still goes to the client's own node.
+    """
     json: Any = None
+    """The body, as any value that is sent as JSON. A request has at most one of `json`, `form` and `body`."""
     form: dict[str, str] | None = None
+    """The body, as the fields of a form."""
     body: str | None = None
+    """The body, as text."""
     no: Answers = None
+    """The responses that refuse: the key does not exist, the `cas` found another value, the lock is taken, the lease
+    has expired, or the queue is empty.
+    """
 
 
 class _Rule(NamedTuple):

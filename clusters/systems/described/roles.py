@@ -13,7 +13,7 @@ from typing import Any, Final
 from kingslayer.api.errors import ClusterError, Definite, NotLeader
 from kingslayer.api.nodes import node_named
 from kingslayer.api.protocols import Node, NodeStatus
-from kingslayer.clusters.systems.described.description import ServerTable
+from kingslayer.clusters.systems.described.keys import ServerTable
 from kingslayer.clusters.systems.shared.answers import answers
 from kingslayer.clusters.systems.shared.matching_lines import MatchingLines
 from kingslayer.clusters.systems.shared.server import LOG

@@ -19,8 +19,9 @@ from kingslayer.api.nodes import Node
 from kingslayer.api.stores import Store
 from kingslayer.clusters.relay.addresses import ports_of
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.description import Description, ServerTable, ServiceTable
+from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.health_checks import HealthCheck
+from kingslayer.clusters.systems.described.keys import ServerTable, ServiceTable
 from kingslayer.clusters.systems.described.servers import ImageServers, Launch, ProgramServers, Servers, commands_of
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.steps import step_of

@@ -45,15 +45,40 @@ _REQUEST_HINT: Final = (
 )
 
 
-class _StatusTable(RequestTable, kw_only=True):
+class StatusTable(RequestTable, kw_only=True):
+    """How to ask a node for its role. The table takes [the keys of a request](#requests), but no command."""
+
     request: str = ""
+    """The request.
+
+    Without it, kingslayer asks [the client program](client-programs.md#methods), and the table may be empty.
+    """
     role: str | None = None
+    """The [location](#results) of the node's role."""
     term: str | None = None
+    """The location of its term."""
     leader: str | None = None
+    """The location of the leader that it knows."""
     applied: str | None = None
+    """The location of its applied index.
+
+    Every replica must then [catch up](checks.md#how-replicas-are-compared), and the report plots the indexes.
+    """
     id: str | None = None
+    """Needed if the server identifies the leader by neither name nor address: a template such as `"{index}"`, or the
+    location of the node's own id.
+    """
     roles: dict[str, Literal["leader", "follower", "candidate", "learner"]] = msgspec.field(default_factory=dict)
+    """Maps your names of roles to kingslayer's: `{ "2" = "leader" }`.
+
+    Booleans and common names, such as `primary` and `standby`, need no entry. `null` stands for a response without the
+    field.
+    """
     atomic: bool = False
+    """Promises that role, term and leader are read atomically, and that terms never decrease.
+
+    kingslayer then checks that each term has one leader.
+    """
 
 
 class StatusFetcher:
@@ -75,7 +100,7 @@ class StatusFetcher:
     ) -> None:
         where = description.where("status")
         self.where = where
-        settings = table(description.status, _StatusTable, where)
+        settings = table(description.status, StatusTable, where)
         self._table = settings
         self._values = values
         self._program = program

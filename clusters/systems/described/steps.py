@@ -6,18 +6,21 @@ import asyncio
 import os
 import re
 import shutil
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 from typing import Any, Final
 
+import msgspec
+
 from kingslayer.api.errors import OpError, UsageError
 from kingslayer.clusters.processes.supervised import Supervised
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.exchanges import both_ends
+from kingslayer.clusters.systems.described.keys import Words
 from kingslayer.clusters.systems.described.ports import Port, port_in
 from kingslayer.clusters.systems.described.requests import RequestTable, RequestTemplate, ResponsePath, reply_summary
 from kingslayer.clusters.systems.described.tables import require_keys, table
@@ -37,6 +40,17 @@ It raises OSError, with the reason, if the step did not succeed.
 """
 
 
+class CommandTable(msgspec.Struct, kw_only=True):
+    """A step that is a command, written as a table."""
+
+    command: Words
+    """A command that runs on your machine, in the folder of the description.
+
+    Its standard output is its answer. It does not get the `env` of `[server]`, so begin it with `env` to set variables.
+    Only on the backend netns can it use files and Unix sockets in `{folder}`.
+    """
+
+
 def step_of(raw: Any, description: Description, where: str, more: Collection[str] = ()) -> SendStep:
     """Parse a TOML value into a SendStep: a port to connect to, an HTTP request, or a command.
 
@@ -50,7 +64,7 @@ def step_of(raw: Any, description: Description, where: str, more: Collection[str
     """
     known = (*description.placeholders, *more)
     if isinstance(raw, dict) and "command" in raw:
-        require_keys(raw, ["command"], (), where)
+        require_keys(raw, CommandTable.__struct_fields__, (), where)
         return _command(raw["command"], description, known, where)
     port = port_in(raw)
     if port is not None:
@@ -72,13 +86,14 @@ class Question:
 
     Args:
         raw: the table, or just the step if all paths have defaults.
-        paths: the default for each path, by key. None makes the key required.
+        locations: the struct whose fields are the keys of these paths, with their defaults.
 
     Raises:
         UsageError: the description is wrong.
     """
 
-    def __init__(self, raw: Any, description: Description, where: str, paths: Mapping[str, str | None]) -> None:
+    def __init__(self, raw: Any, description: Description, where: str, locations: type[msgspec.Struct]) -> None:
+        paths = {key.name: None if key.required else key.default for key in msgspec.structs.fields(locations)}
         settings = dict(raw) if isinstance(raw, dict) else {}
         required = [key for key, default in paths.items() if default is None]
         if isinstance(raw, dict) or required:

@@ -26,17 +26,12 @@ from kingslayer.clusters.systems.described import postgres, templates
 from kingslayer.clusters.systems.described.actions import actions_of
 from kingslayer.clusters.systems.described.built_in_services import services_in
 from kingslayer.clusters.systems.described.clients import DescribedClients
-from kingslayer.clusters.systems.described.description import (
-    LEADERSHIP,
-    Description,
-    ServerTable,
-    ServiceTable,
-    read_description,
-)
+from kingslayer.clusters.systems.described.description import LEADERSHIP, Description, read_description
 from kingslayer.clusters.systems.described.digests import Digests
 from kingslayer.clusters.systems.described.faults import faults_of, host_steps
 from kingslayer.clusters.systems.described.first_calls import PATIENCE_S, complete_old_tasks, require_answers
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
+from kingslayer.clusters.systems.described.keys import ServerTable, ServiceTable
 from kingslayer.clusters.systems.described.members import DescribedMembers
 from kingslayer.clusters.systems.described.named_paths import named_paths
 from kingslayer.clusters.systems.described.roles import LeaderFinder, LoggedRoles

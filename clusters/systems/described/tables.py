@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from difflib import get_close_matches
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
@@ -21,6 +21,15 @@ _PATTERN_WORDS = {
     VERSION: "of at most 40 letters, digits and the signs _ . + -, which begins with a letter or a digit",
 }
 _TOML_WORDS = {"str": "a string", "int": "an integer", "bool": "true or false", "object": "a table", "array": "a list"}
+
+
+def shape(name: str) -> msgspec.Meta:
+    """Return the annotation of a value that is validated later. `name` is its definition in the JSON Schema."""
+    return msgspec.Meta(extra_json_schema={"$ref": f"#/definitions/{name}"})
+
+
+Step = Annotated[Any, shape("step")]
+"""A port, a request or a command, which steps.py validates."""
 
 
 def table(raw: Any, kind: type[T], where: str, page: str = PAGE) -> T:

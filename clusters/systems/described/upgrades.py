@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -11,14 +11,29 @@ from kingslayer.api.errors import OpError, UsageError
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.description import Description
 from kingslayer.clusters.systems.described.steps import Question
-from kingslayer.clusters.systems.described.tables import VERSION, table
+from kingslayer.clusters.systems.described.tables import VERSION, shape, table
 from kingslayer.clusters.systems.described.templates import Values
 
 
-class _UpgradeTable(msgspec.Struct, kw_only=True):
-    version: Any
+class UpgradeTable(msgspec.Struct, kw_only=True):
+    """With this table, `--nemesis upgrade` restarts one node after the other with the next version as `{version}`.
+
+    An upgrade does not rewrite the files of `config`, and does not work with a compose file.
+    """
+
+    version: Annotated[Any, shape("version-question")]
+    """The [step](#steps) that tells which version a node runs: `{ request = "GET /status", result = "/version" }`."""
     to: str = ""
+    """The next version. `--upgrade-to` overrides it."""
     may_go_back: bool = False
+    """Whether nodes are also downgraded."""
+
+
+class VersionLocation(msgspec.Struct, kw_only=True):
+    """Where the response to `version` has the version."""
+
+    result: str = ":text"
+    """The location of the version; by default the whole response, as text."""
 
 
 class Upgrades:
@@ -38,10 +53,9 @@ class Upgrades:
     def __init__(self, description: Description, version: str, wanted: str) -> None:
         where = description.where("upgrade")
         self.where = where
-        settings = table(description.upgrade, _UpgradeTable, where)
+        settings = table(description.upgrade, UpgradeTable, where)
         server = description.server
-        # The default path ":text" reads the whole response as text.
-        self._question = Question(settings.version, description, f"{where} version", {"result": ":text"})
+        self._question = Question(settings.version, description, f"{where} version", VersionLocation)
         used_placeholders = templates.names_in([server.start, server.image, server.env])
         if server.compose is not None or "version" not in used_placeholders:
             hint = 'put {version} into start, image or env of [server], as in start = "./server-{version}"'

@@ -6,6 +6,10 @@ read-only. A child process tries whether the engine can show them, and whether t
 
 A server that fails there may need a file that Docker hides. It then gets an open view, which shows no more than
 netns would, and keeps the power failures.
+
+kingslayer then prints the line `files` that hides the other files again. It takes the path from the server's log, or
+looks beside the repository for a missing module. Replay commands and cases name no backend, so that it is chosen in the
+same way. `--backend docker` never shows more. A server that writes into its project while it boots gets netns.
 """
 
 from __future__ import annotations

@@ -56,36 +56,45 @@ _PROMISED: Final = frozenset(name for primitive in BUILT_IN.values() for name in
 
 
 class Features(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a service offers beyond the core of one facet. `"extend" in features` tests for an optional part.
-
-    Attributes:
-        has: its optional parts. By default it has all but `delete`, `heartbeat` and `server_ids`.
-        without: the parts that it lacks, and the promises that it does not make; see `is_full_name`.
-        ends: what ends a hold that nobody gives back: "ttl" (the default), "connection", "session", or several of
-            these; or "never".
-        ttl_s: the time to live of a hold, if the server chooses it.
-        delivery: whether a task or a value is handed out again after its worker has gone silent.
-        redelivery_s: the longest time from the end of a claim until its task can be claimed again.
-        promises: the optional promises that it makes, such as "unique_ids".
-        lock_delay_s: the longest time from the end of a lock or a leadership until it can be granted again.
-        attempts_max: the server's own limit on the claims of one task, after which it may drop the task.
-        ttl_max_s: the longest time to live that the server honours, if it shortens longer ones without saying so.
-        ttl_unit: the unit in which requests give a time to live: "s" (the default) or "ms"; "none" if they give none.
-        new_receipts: whether `extend` or `heartbeat` returns the new `id` or `token` of its hold, as in {"id": "7"}.
-    """
+    """What a service offers beyond the core of one facet. `"extend" in features` tests for an optional part."""
 
     has: Sequence[str] | None = None
+    """The optional parts, besides those that HTTP requests imply.
+
+    Without this key, a program or a Python class has all but `delete`, `heartbeat` and `server_ids`.
+    """
     without: Sequence[str] = ()
+    """The parts that the service lacks, and the promises that it does not make."""
     ends: str | Sequence[str] | None = None
+    """What ends a hold that nobody gives back: `"ttl"` (the default), `"connection"`, `"session"`, a list of these, or
+    `"never"`.
+    """
     ttl_s: float | None = None
+    """The time to live, if the server chooses it. Configure a few seconds: a run hardly sees a longer one expire."""
     delivery: Literal["at-least-once", "at-most-once"] | None = None
+    """For tasks and queues: `"at-least-once"` (the default) or `"at-most-once"`."""
     redelivery_s: float | None = None
+    """The longest time from the end of a claim until its task is handed out again, for a slow reaper or a back-off."""
     promises: Sequence[str] = ()
+    """Further promises that the service makes, such as `unique_ids`."""
     lock_delay_s: float | None = None
+    """For locks and elections: the longest time from an expiry or a release until the next grant.
+
+    Without it, a release must free the lock at once, and an expiry within a minute. Also give it for a slow reaper.
+    """
     attempts_max: int | None = None
+    """For tasks: the server's own limit on the claims of one task, after which it may drop the task."""
     ttl_max_s: float | None = None
+    """The longest time to live that the server honours, if it shortens a longer one without saying so."""
     ttl_unit: Literal["s", "ms", "none"] | None = None
+    """`"ms"` if clients may ask for less than a second, `"s"` (the default), or `"none"` if requests send no time.
+
+    HTTP requests imply it.
+    """
     new_receipts: bool = False
+    """Whether `extend` or `heartbeat` of a program or a Python class returns a new `id` or `token` for its hold, as in
+    `{"id": "7"}`.
+    """
 
     def __contains__(self, part: str) -> bool:
         """Return whether the service has an optional part, or makes a default promise. `has` need not list promises."""

@@ -26,9 +26,10 @@ from kingslayer.addons.libraries.shared.server import NODES, Address, Server, ad
 from kingslayer.addons.libraries.shared.variation import replay_of
 from kingslayer.api.errors import Indefinite, UsageError
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.description import Words, default_name
+from kingslayer.clusters.systems.described.description import default_name
+from kingslayer.clusters.systems.described.keys import Words
 from kingslayer.clusters.systems.described.steps import require_program
-from kingslayer.clusters.systems.described.tables import NAME, require_keys, table
+from kingslayer.clusters.systems.described.tables import NAME, require_keys, shape, table
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals import interrupt
@@ -54,45 +55,68 @@ _ARGUMENTS: Final = {
 }
 """The options of a run that replace an argument of `Workers` or `JobQueue`."""
 _CLUSTER_OPTIONS: Final = ("nodes", "backend", "options")
-_NOT_KEYS: Final = {
+NOT_KEYS: Final = {
     *("connect", "refusals", "processes", "virtual_time", "submit", "worker", "server", "store", "seed", "features")
 }
 """Their arguments that a description does not have, or has in another form."""
-_REQUIRED: Final = {"leader": (), "lock": (), "semaphore": ("permits",), "jobs": ("submit", "promises")}
+REQUIRED: Final = {"leader": (), "lock": (), "semaphore": ("permits",), "jobs": ("submit", "promises")}
 """For each value of `check`, the keys that only it has."""
 _KINDS: Final = {"leader": LEADER, "lock": LOCK, "semaphore": SEMAPHORE}
 _ADDRESS_PLACEHOLDERS: Final = ("address", "address.host", "address.port")
 
 
-class _File(msgspec.Struct, kw_only=True):
+class LibraryFile(msgspec.Struct, kw_only=True):
+    """A description that tests a library through worker programs."""
+
     name: Annotated[str, msgspec.Meta(pattern=NAME)] | None = None
-    workers: Any
-    server: Any = None
+    """The name of the test. By default, the file's name without `.toml`, or the folder's name for kingslayer.toml."""
+    workers: Annotated[Any, shape("workers")]
+    """The worker programs, and what they promise."""
+    server: Annotated[Any, shape("server-of-workers")] = None
+    """The server behind the library."""
 
 
-class _WorkersTable(msgspec.Struct, kw_only=True):
+class WorkersTable(msgspec.Struct, kw_only=True):
     """The keys of [workers] besides the arguments of `Workers` or `JobQueue`."""
 
     check: Literal["leader", "lock", "semaphore", "jobs"]
+    """What the workers do."""
     program: Words
+    """The command that starts a worker. It is not run by a shell, so begin it with `env` to set variables."""
     build: Words | None = None
+    """A command that runs once before the run."""
     submit: Words | None = None
+    """For a job queue: the command that queues a job."""
     promises: list[str] = []
+    """For a job queue: the promises to check."""
     permits: int = 1
+    """How many workers may hold a semaphore."""
 
 
-class _ServerTable(msgspec.Struct, kw_only=True):
+class ServerTable(msgspec.Struct, kw_only=True):
     """[server]: the arguments of `Server`."""
 
     address: str = ""
+    """The `host:port` or URL of the server. By default `127.0.0.1:{port}`, if `command` has `{port}`."""
     command: Words | None = None
+    """The command that starts the server. `{port}` is a free port, and `{folder}` a folder that outlives restarts."""
     container: str | None = None
+    """The name of the server's running container."""
     system: str = ""
+    """A built-in system, such as `etcd:3.5.30`, of which a cluster is the server."""
     nodes: int = NODES
+    """The size of that cluster."""
     options: dict[str, str | int] = {}
+    """The options of that system, as for `--option`."""
     backend: str = ""
+    """The backend of that cluster: `docker` or `netns`."""
     init: Words | None = None
+    """A command that fills `{folder}` before the first start of `command`."""
     setup: Words | None = None
+    """A command with `{address}` that prepares the server before any worker starts.
+
+    It is repeated until it succeeds.
+    """
 
 
 class Described(DescribedRun):
@@ -112,10 +136,10 @@ class Described(DescribedRun):
         self._file = file
         self._folder = Path(file).absolute().parent
         self._values = dict(values)
-        document = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), _File, file, PAGE)
+        document = table(read_toml(Path(file), dict[str, Any], f"{PAGE} shows such a file"), LibraryFile, file, PAGE)
         self._name = document.name or default_name(file)
         self._table, self._arguments = self._read_workers(document.workers)
-        server = None if document.server is None else table(document.server, _ServerTable, f"{file}: [server]", PAGE)
+        server = None if document.server is None else table(document.server, ServerTable, f"{file}: [server]", PAGE)
 
         is_cluster = bool(server and server.system)
         # Map the run's options to arguments. Without a cluster, --nodes gives the number of workers.
@@ -178,20 +202,20 @@ class Described(DescribedRun):
         observer.phase(f"starting {subject.config.concurrency} workers{' and their server' if self._server else ''}")
         return subject, store
 
-    def _read_workers(self, raw: Any) -> tuple[_WorkersTable, dict[str, Any]]:
-        """Validate [workers], and split it into a _WorkersTable and the arguments of `Workers` or `JobQueue`."""
+    def _read_workers(self, raw: Any) -> tuple[WorkersTable, dict[str, Any]]:
+        """Validate [workers], and split it into a WorkersTable and the arguments of `Workers` or `JobQueue`."""
         where = f"{self._file}: [workers]"
-        table_keys = [*_WorkersTable.__struct_fields__]
+        table_keys = [*WorkersTable.__struct_fields__]
         is_queue = isinstance(raw, dict) and raw.get("check") == "jobs"
         argument_fields = [
-            field for field in dataclasses.fields(JobQueue if is_queue else Workers) if field.name not in _NOT_KEYS
+            field for field in dataclasses.fields(JobQueue if is_queue else Workers) if field.name not in NOT_KEYS
         ]
 
-        if not isinstance(raw, dict) or raw.get("check") not in [*_REQUIRED]:
+        if not isinstance(raw, dict) or raw.get("check") not in [*REQUIRED]:
             raise UsageError(
                 f"{where} does not say what to check", 'write check = "leader", "lock", "semaphore" or "jobs"'
             )
-        required = ["program", *_REQUIRED[raw["check"]]]
+        required = ["program", *REQUIRED[raw["check"]]]
         require_keys(
             raw, ["check", *required, "build", *(field.name for field in argument_fields)], required, where, PAGE
         )
@@ -202,9 +226,9 @@ class Described(DescribedRun):
         arguments = {"count": COUNT, "faults": "all"} | {
             key: value for key, value in raw.items() if key not in table_keys
         }
-        return table({key: raw[key] for key in table_keys if key in raw}, _WorkersTable, where, PAGE), arguments
+        return table({key: raw[key] for key in table_keys if key in raw}, WorkersTable, where, PAGE), arguments
 
-    def _read_server(self, server: _ServerTable) -> Server:
+    def _read_server(self, server: ServerTable) -> Server:
         """Build the Server that [server] describes. For a cluster, the run's options override the file."""
         arguments = msgspec.structs.asdict(server)
         if server.system:

@@ -15,7 +15,7 @@ from kingslayer.api.protocols import Node
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.systems.described import postgres
-from kingslayer.clusters.systems.described.description import ServiceTable
+from kingslayer.clusters.systems.described.keys import ServiceTable
 from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
 from kingslayer.nemesis.schedule.run_plan import CONNECTIONS, GROUPS
 
