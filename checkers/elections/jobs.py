@@ -77,7 +77,7 @@ def started_twice(repeats: Sequence[Repeat]) -> Finding:
     first_time, second_time = seconds(first.end_ns, second.end_ns)
     summary = f"{first.node} started the job {show(job)} at {first_time}, and {second.node} again at {second_time}"
     if len(repeats) > 1:
-        summary += f". In all, {len(repeats)} starts were neither a retry nor a single late action"
+        summary += f". That happened {len(repeats)} times, not counting retries and one late start at each takeover"
     events = [first.event] if first is second else [first.event, second.event]
     return Finding("job started twice", summary, events)
 

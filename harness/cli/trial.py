@@ -82,7 +82,7 @@ def _promise_lines(promised: Mapping[Promise, str]) -> list[str]:
         if obstacle:
             lines += _wrapped("-", f"{promise.sentence}. Not tested: {obstacle}")
         elif promise.is_discovered:
-            lines += _wrapped("", f"{promise.sentence} (where it applies)")
+            lines += _wrapped("", f"{promise.sentence} (if a run shows that it applies)")
         else:
             lines += _wrapped("", promise.sentence)
     return [*lines, ""]

@@ -55,7 +55,7 @@ class RunProperties(NamedTuple):
 
     def line(self) -> str:
         """Return the run's line in the summary that the terminal shows."""
-        faults = f"{self.faults_verified} faults verified ({self.injected or 'none'})"
+        faults = f"{self.faults_verified} faults verified ({self.injected})" if self.injected else "no faults"
         # Faults that had no effect may be bad luck, and should not read like an error.
         state = "missed" if self.cause == Cause.FAULT_MISSED else self.verdict
         operations = "" if self.workload == LEADERSHIP else f"{int(self.ok_ops):,} ok, "

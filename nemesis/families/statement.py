@@ -335,14 +335,15 @@ class AtStatements:
 
 
 def _sentence(fault: FaultWindow) -> str:
-    """Describe a fault for reports: `refuse at: DEL lock:?; GET lock:?`."""
+    """Describe a fault for reports: `refuse at these statements: DEL lock:?; GET lock:?`."""
     params = fault.params
     hits = params.get("hits")
     what = plain(params.get("action"))
     if params.get("lease") and "fallback" not in params:
         what += " the lease's requests"
     if hits and isinstance(hits, Mapping):
-        what += " at: " + "; ".join(cut(str(name), max(40, _NAMES_CHARS // len(hits))) for name in hits)
+        chars_each = max(40, _NAMES_CHARS // len(hits))
+        what += " at these statements: " + "; ".join(cut(str(name), chars_each) for name in hits)
     fallback = f"as {plain(params['fallback'])} where the protocol is unknown" if "fallback" in params else ""
     return sentences.joined(what, fallback, plain(params.get("note")))
 

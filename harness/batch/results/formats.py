@@ -76,7 +76,7 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
         "not tested": results.hindered,
-        "excused": [results.excused] if results.excused else [],
+        "allowed by a fault or by the description": [results.excused] if results.excused else [],
         "known, but absent": [
             f"{finding.title}, in {amount(finding.runs, 'run')}" for finding in results.merely_absent
         ],

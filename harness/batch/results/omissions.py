@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.history.checks import Check, CheckResult
@@ -12,6 +13,17 @@ from kingslayer.reports.words import amount
 
 Missing = tuple[str, str, str]
 """Something that was not tested: its kind, such as "workload", the reason, and its name."""
+
+_SEEN: Final = {
+    "server ends": "a server exited",
+    "log patterns": "a server logged a panic or a fatal error",
+    "single leader": "a node's term went back",
+    "catch-up": "a replica stayed behind",
+    "divergence": "a replica differed or gave no digest",
+    "recovery": "a node did not serve",
+    "delivery": "a task was missing",
+}
+"""What each check has seen if it is excused. The name of the check alone would tell a reader nothing."""
 
 
 def excuses_of(outcomes: Iterable[Outcome]) -> dict[str, list[tuple[Outcome, Check]]]:
@@ -24,8 +36,12 @@ def excuses_of(outcomes: Iterable[Outcome]) -> dict[str, list[tuple[Outcome, Che
 
 
 def excused(outcomes: Iterable[Outcome]) -> str:
-    """Return a phrase that counts the excused symptoms by check, such as "server ends (3), catch-up (1)"."""
-    return ", ".join(f"{name} ({len(used)})" for name, used in excuses_of(outcomes).items())
+    """Return a phrase such as "a server exited (3 times), a replica stayed behind (1 time)"."""
+    phrases = []
+    for name, used in excuses_of(outcomes).items():
+        seen = _SEEN.get(name, f'the check "{name}" saw a violation')
+        phrases.append(f"{seen} ({amount(len(used), 'time')})")
+    return ", ".join(phrases)
 
 
 def missing_checks(outcomes: Iterable[Outcome]) -> Iterator[Missing]:

@@ -48,13 +48,13 @@ def _state_of(group: Sequence[Standing]) -> PromiseState:
 
 
 def _counts(group: Sequence[Standing]) -> str:
-    """Return a phrase such as "1 not tested, 7 held; evidence under kill, pause"."""
+    """Return a phrase such as "promises: 1 not tested, 7 held; evidence under kill, pause"."""
     faults = Counter[str]()
     for standing in promises.in_state(group, PromiseState.HELD):
         faults.update(fault for fault, cell in standing.cells.items() if cell.state is PromiseState.HELD)
     del faults[NO_FAULT]
 
-    totals = promises.totals({"": group})
+    totals = "promises: " + promises.totals({"": group})
     return f"{totals}; evidence under {promises.families(faults, promises.FAULTS_MAX)}" if faults else totals
 
 

@@ -143,7 +143,7 @@ def _coverage_lines(overview: Overview, *, is_short: bool = False) -> list[str]:
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
         "unknown outcomes": [] if is_short else overview.errors_without_fault(),
-        "excused": [results.excused] if results.excused else [],
+        "allowed by a fault or by the description": [results.excused] if results.excused else [],
     }
     summary = night.listed(by_category, night.CHAT_ITEMS_MAX)
     advice = [f"not tested: {what}: {change}" for what, change in _undescribed(overview) if overview.judged]

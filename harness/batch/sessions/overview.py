@@ -167,10 +167,11 @@ class Overview:
         hosts = [outcome for outcome in self.judged if outcome.summary.is_rider is not True]
         faults = sum(map(verified, hosts), Counter[str]())
         played = _reached_scenarios(run for _, run in self.runs)
+        types = f" of {amount(len(faults), 'type')}" if faults else ""
         return (
             f"{amount(len({outcome.config.workload for outcome in self.judged}), 'workload')}, "
             f"{self._operations()}"
-            f"{amount(faults.total(), 'verified fault')} of {amount(len(faults), 'type')}, "
+            f"{amount(faults.total(), 'verified fault')}{types}, "
             f"{amount(len(played), 'scenario')} played{self._statements()}"
         )
 

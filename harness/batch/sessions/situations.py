@@ -11,7 +11,6 @@ from kingslayer.harness.subjects.cluster.driving.scenario import NO_LEASE, STATE
 from kingslayer.promises import store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
-from kingslayer.reports.words import amount
 
 
 def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
@@ -38,8 +37,8 @@ def unreached(overview: Overview) -> list[Untested]:
     for system, rows in situation_rows(overview).items():
         missed = [row for row in rows if not row.reached]
         if missed and system in whole:
-            more = f", and {amount(len(missed) - 1, 'more situation')}" if missed[1:] else ""
-            lines.append(Untested(missed[0].sentence + more, f"needs {missed[0].needs}"))
+            more = f", and {len(missed) - 1} more" if missed[1:] else ""
+            lines.append(Untested(f'the situation "{missed[0].sentence}"{more}', f"needs {missed[0].needs}"))
     return lines
 
 
@@ -53,7 +52,7 @@ def _row(situation: Situation, record: SessionRecord, overview: Overview) -> Sit
 
     unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
-        needs = f"the fault `{situation.family}`: {why}"
+        needs = f"the fault `{situation.family}` ({why})"
     elif any(test.why.endswith(NO_LEASE) for test in unfinished):
         needs = NO_LEASE.removeprefix("it needs ")
     elif situation in store_situations.ROWS and all(test.why.startswith(UNFIT) for test in unfinished):

@@ -58,7 +58,7 @@ def stale_leader_asked(run: RunFacts) -> int:
 
 
 @situation(
-    "A deposed leader returns with its memory, and leads again",
+    "A deposed leader leads again without a restart",
     scenario="leader-under-fire",
     episode=_CUT_OFF,
     family="partition",
@@ -75,7 +75,7 @@ def leads_again(run: RunFacts) -> int:
 
 
 @situation(
-    "A holder, a former holder and a rival each go on at the successor",
+    "After a failover, a holder, a former holder and another client each send a request to the new leader",
     scenario="leader-under-fire",
     episode=_CUT_OFF,
     family="",
@@ -112,7 +112,7 @@ def skewed_failovers(run: RunFacts) -> int:
 
 
 @situation(
-    "A successor is asked at once, while slow disks or links hold it back",
+    "A new leader gets requests at once, while slow disks or links delay it",
     scenario="leader-under-fire",
     episode=_SKEWED,
     family="disk",
@@ -132,7 +132,7 @@ def slow_successor_asked(run: RunFacts) -> int:
 
 
 @situation(
-    "Bare majorities acknowledge writes in turn",
+    "One smallest possible majority after another acknowledges writes",
     scenario="quorum-walk",
     episode="walk",
     family="partition",
@@ -170,7 +170,7 @@ def large_catch_ups(run: RunFacts) -> int:
 
 
 @situation(
-    "All nodes restart with several MiB, and are asked for them",
+    "All nodes restart with several MiB of data, and clients read that data",
     scenario="large-log",
     episode="large+restart",
     family="kill",

@@ -42,7 +42,7 @@ def hung_renewals(run: RunFacts) -> int:
 
 
 @situation(
-    "A leader without its store is asked after its successor has served",
+    "A leader that is cut off from its store gets a request after its successor has served",
     scenario="leader-loses-store",
     episode="cut-off-leader",
     family="service-cut",
@@ -72,7 +72,7 @@ def late_queries_sent(run: RunFacts) -> int:
 
 
 @situation(
-    "A leader wakes after its lease has ended, and is left alone",
+    "A leader wakes after its lease has ended, and no further fault follows",
     scenario="leader-hands-over",
     episode="paused-leader",
     family="pause",
@@ -84,7 +84,7 @@ def leaders_woken(run: RunFacts) -> int:
 
 
 @situation(
-    "A standby gets one error when it asks for the lease, and is left alone",
+    "A standby gets one error when it asks for the lease, and no further fault follows",
     scenario="statement-fails-once",
     episode="one-error",
     family="statement",
@@ -136,7 +136,7 @@ def takeovers_after_errors(run: RunFacts) -> int:
 
 
 @situation(
-    "The store fails a node while it takes over",
+    "A node's queries to the store fail while it takes over",
     scenario="takeover-meets-errors",
     episode="troubled-takeover",
     family="query-reset",

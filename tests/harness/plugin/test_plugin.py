@@ -97,9 +97,7 @@ def test_valid_run(pytester: pytest.Pytester) -> None:
     result = pytester.runpytest(*MEMORY, "--junitxml=junit.xml")
     result.assert_outcomes(passed=1)
     lines = ["cluster: memory 1, 3 nodes, *, seed 7", "*= consistency =*"]
-    lines += [
-        "VALID * test_valid_run.py::test_register * ok, 0/0 faults verified (none), * s * store/memory-1-*/report.html"
-    ]
+    lines += ["VALID * test_valid_run.py::test_register * ok, no faults, * s * store/memory-1-*/report.html"]
     result.stdout.fnmatch_lines(lines)
     found = ElementTree.parse(pytester.path / "junit.xml").iter("property")
     properties = {str(each.get("name")): str(each.get("value")) for each in found}
@@ -164,7 +162,7 @@ def test_inconclusive_fails_the_test(pytester: pytest.Pytester) -> None:
     said = [
         "E * kingslayer.api.errors.Inconclusive: ERROR: *",
         "E *verdict* 10*",
-        "ERROR * 0/0 *",
+        "ERROR * no faults*",
     ]
     result.stdout.fnmatch_lines(said)
 
@@ -185,7 +183,7 @@ def test_cluster_that_never_gets_healthy(pytester: pytest.Pytester) -> None:
     result = pytester.runpytest("--cluster=3", "--cluster-system=sick:Sick")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
-        ["E *Inconclusive: ERROR: n2 never got healthy", "E * hint: the disk of n2 is full", "ERROR * 0 ok, 0/0 *"]
+        ["E *Inconclusive: ERROR: n2 never got healthy", "E * hint: the disk of n2 is full", "ERROR * 0 ok, no faults*"]
     )
     result.stdout.no_fnmatch_line("*standing.py*")
 

@@ -127,9 +127,9 @@ def test_a_green_night_shows_what_it_excused_and_left_unchecked(monkeypatch) -> 
     summaries = iter([Summary(verdict="valid", checks=used)] * 2 + [Summary(verdict="error", error="n1 is down")])
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, next(summaries)))
     assert night(f"{RUNS}seeds = 3").exit_code == 0
-    assert gives((LATEST / "summary.txt").read_text(), "server ends (2)")
+    assert gives((LATEST / "summary.txt").read_text(), "a server exited (2 times)")
     banner, _, rest = (LATEST / "results.html").read_text().partition('<h1 id="verdict">')[2].partition("</section>")
-    assert gives(banner, "server ends (2)", "1 held", "n1 is down")
+    assert gives(banner, "a server exited (2 times)", "1 held", "n1 is down")
     assert gives(rest, "the disk was full", "durability", "no canary", "14 times")
 
 
