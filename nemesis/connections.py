@@ -2,6 +2,8 @@
 
 A *link* is one such relay. In a cluster, all clients of a node share a link. In a library test, each worker has its own
 link.
+
+A test request through each relay verifies a fault. The heal records how many connections of clients were hit.
 """
 
 from __future__ import annotations
@@ -35,15 +37,12 @@ class ConnectionParams(TargetParams, frozen=True):
 
 
 class LossParams(ConnectionParams, frozen=True):
-    """Parameters of a lost request or response. Each connection drops one message and all later data, and is reset.
-
-    Attributes:
-        after: the number of messages that pass on each connection before the loss, so that retries can succeed.
-        hangs: if True, the connection hangs until the heal instead of being reset at once.
-    """
+    """Parameters of a lost request or response. Each connection drops one message and all later data, and is reset."""
 
     after: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    """The number of messages that pass on each connection before the loss, so that retries can succeed."""
     hangs: bool = False
+    """Whether the connection hangs until the heal, instead of being reset at once."""
 
 
 def choose_loss(random: Random, nodes: Sequence[str]) -> tuple[Any, ...]:

@@ -15,26 +15,28 @@ DELAY_MS_MAX: Final = 10_000
 
 
 class PacketEffects(Params, frozen=True, omit_defaults=True, kw_only=True):
-    """Network effects on packets, as with netem. A value of 0 disables an effect.
-
-    Attributes:
-        delay_ms: how long each packet is held.
-        jitter_ms: by how much the delay varies, in both directions. Packets stay in order.
-        loss: the probability that a packet is dropped.
-        duplicate: the probability that a packet arrives twice.
-        reorder: the probability that a packet overtakes those that are held.
-        corrupt: the probability that one bit of a packet's content is flipped. Its checksum is wrong then, so the
-            receiver drops it.
-        rate_kbit: the bandwidth of each link, in kbit/s.
-    """
+    """Network effects on packets, as with netem. A value of 0 disables an effect."""
 
     delay_ms: float = 0.0
+    """How long each packet is held. Random schedules use 10 to 400."""
     jitter_ms: float = 0.0
+    """By how much the delay varies, in both directions. Packets stay in order."""
     loss: float = 0.0
+    """The probability that a packet is dropped. Random schedules use 0.02 to 0.5."""
     duplicate: float = 0.0
+    """The probability that a packet arrives twice. Random schedules use 0.05 to 0.5."""
     reorder: float = 0.0
+    """The probability that a packet overtakes those that `delay_ms` holds. Random schedules use 0.05 to 0.5."""
     corrupt: float = 0.0
+    """The probability that one bit of a packet is flipped.
+
+    The receiving kernel then drops it. Random schedules use 0.02 to 0.3.
+    """
     rate_kbit: float = 0.0
+    """The bandwidth of each link, in kbit/s.
+
+    Packets that would wait for over 2 s are dropped. Random schedules use 256 to 8192.
+    """
 
     def __post_init__(self) -> None:
         """Reject impossible values, and those that would let too few test packets through to verify the fault."""

@@ -105,31 +105,33 @@ _VERBS: Final = {
 
 
 class PointParams(TargetParams, frozen=True, kw_only=True):
-    """The parameters that all failpoint faults share.
-
-    Attributes:
-        hold_ms: how long the thread is held before the action, up to 5000. The server's other threads go on.
-        site: the failpoint; "any" means the next one reached. If it is empty, the fault chooses, preferring rare ones.
-            With "all", `nth` counts the system calls at all sites together. "new" means the next one reached at which
-            no fault of the run has struck yet, on any node.
-        pattern: restricts the fault's choice to the sites whose names match this regular expression.
-        nth: which visit to the site is held, counted from the start of the wait; in a function always the first.
-        during: an activity to provoke, in order to reach rare sites: "start" restarts the servers, and an admin action
-            is requested if the system has it. Without `site`, the fault hits the nth site of that activity.
-        within_s: how long to wait for the failpoint. It defaults to the fault's duration in the schedule.
-        once_serving: the failpoint is armed only when the targets serve, so a start does not reach it.
-        killed_at: with `during` "start", the site before which the servers are killed, so that the start has to recover
-            from that crash. With the site "new", the fault chooses one if a plain restart reaches no new site.
-    """
+    """The parameters that all failpoint faults share."""
 
     hold_ms: float = 20.0
+    """How long the thread is held before the action, up to 5000. The server's other threads go on."""
     site: str = ""
+    """The failpoint.
+
+    If it is empty, the fault chooses one, and prefers rare ones. `any` is the next one reached. `new` is the next one
+    that no fault of the run has hit, on any node. With `all`, `nth` counts the calls at all sites together, except
+    creations.
+    """
     pattern: str = ""
+    """A regular expression that limits the fault's choice of sites. `--points` does the same for a whole run."""
     nth: int = 1
+    """Which visit to the site is held, counted from the start of the wait; in a function always the first."""
     during: During = "work"
+    """An activity that reaches rare sites: `start` restarts the servers, and the others request that [admin
+    operation](#admin). Without `site`, the fault hits the `nth` site of that activity.
+    """
     within_s: float = 3.0
+    """How long to wait for the failpoint. It defaults to the fault's duration in the schedule."""
     once_serving: bool = False
+    """Whether the failpoint is armed only when the targets serve, so that a start does not reach it."""
     killed_at: str = ""
+    """With `during = "start"`: the site before which the servers are killed, so that the start has to recover from that
+    crash. With the site `new`, the fault chooses one if a plain restart reaches no new site.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -32,19 +32,22 @@ class Params(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TargetParams(Params, frozen=True, omit_defaults=True):
-    """Parameters of a fault that hits some of the nodes.
-
-    Attributes:
-        target: how `nodes` were chosen. "minority" is the largest number of nodes below one half, "majority" the
-            smallest above it.
-        nodes: the nodes to hit. "leader" stands for the current leader. With the target all-but-leader, these are all
-            nodes, and the leader is left out later.
-        otherwise: the node that takes the leader's place if no leader is known. Only for the two targets about leaders.
-    """
+    """Parameters of a fault that hits some of the nodes."""
 
     target: Target
+    """Which nodes are hit.
+
+    `minority` is the largest number below one half, and `majority` the smallest above it. The leader is the node that
+    leads when the fault begins.
+    """
     nodes: tuple[str, ...]
+    """The nodes to hit.
+
+    `leader` stands for the current leader. With the target `all-but-leader`, these are all nodes, and the leader is
+    left out later.
+    """
     otherwise: str = ""
+    """The node that takes the leader's place if no leader is known. Only for the two targets about leaders."""
 
     def __post_init__(self) -> None:
         check_target(self.target, self.nodes, self.otherwise)

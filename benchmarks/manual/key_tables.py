@@ -1,4 +1,4 @@
-"""The reference's tables of the keys of a TOML file, and of the fields of a stored file."""
+"""The reference's tables of the keys of a TOML file."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from collections.abc import Mapping
 
 import msgspec
 
-from benchmarks.manual.texts import as_toml, default_of, prose, table, text_of
+from benchmarks.manual.texts import as_toml, default_of, prose, table, text_of, texts_in
 
 
 def keys(struct: type[msgspec.Struct], but: type[msgspec.Struct] | None = None) -> str:
     """Return the table of a struct's keys, without those that it takes unchanged from the struct `but`."""
     rows = []
     for field in msgspec.structs.fields(struct):
-        meaning = text_of(struct, field.name)
-        if but and field.name in but.__struct_fields__ and meaning == text_of(but, field.name):
+        if but and field.name in but.__struct_fields__ and field.name not in texts_in(struct):
             continue
+        meaning = text_of(struct, field.name)
         if field.required:
             meaning += " Required."
         elif default := default_of(field):

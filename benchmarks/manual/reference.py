@@ -13,11 +13,22 @@ from typing import Any
 
 import jinja2
 
-from benchmarks.manual import key_tables, schema, texts
+from benchmarks.manual import (
+    command_tables,
+    fault_tables,
+    key_tables,
+    scenario_tables,
+    schema,
+    stored_tables,
+    texts,
+    workload_tables,
+)
 
 ROOT = Path(__file__).parents[2]
 TEMPLATES = Path(__file__).with_name("pages")
 SCHEMA = ROOT / "harness/templates/editor/kingslayer.schema.json"
+PARTS = (command_tables, fault_tables, key_tables, scenario_tables, stored_tables, texts, workload_tables)
+"""The modules that a template can call by their names."""
 NOTICE = "<!-- Do not edit: `python -m benchmarks.manual.reference` writes this from the code and {template} -->"
 
 
@@ -29,7 +40,7 @@ def declared(name: str) -> Any:
 def page(template: Path) -> str:
     """Return the page of a template."""
     environment = jinja2.Environment(undefined=jinja2.StrictUndefined, trim_blocks=True)
-    parts = {"texts": texts, "key_tables": key_tables}
+    parts = {module.__name__.rpartition(".")[2]: module for module in PARTS}
     text = environment.from_string(template.read_text("utf-8")).render(declared=declared, **parts)
     notice = NOTICE.format(template=template.relative_to(ROOT))
     return re.sub(r"\n{3,}", "\n\n", f"{notice}\n{text.strip()}\n")

@@ -13,6 +13,8 @@ import itertools
 import re
 import textwrap
 from collections.abc import Iterable, Sequence
+from enum import Enum
+from types import ModuleType
 from typing import Any
 
 import msgspec
@@ -39,17 +41,23 @@ def summary(declared: Any) -> str:
 
 def text_of(owner: type, field: str) -> str:
     """Return the text of a class's field, or of an enum's member, as one line."""
+    return one_line(paragraphs_of(owner, field))
+
+
+def paragraphs_of(owner: type, field: str) -> str:
+    """Return the text of a field with its line breaks."""
     for base in owner.__mro__:
-        if base.__module__.startswith("kingslayer.") and field in _texts_in(base):
-            return one_line(_texts_in(base)[field])
+        if base.__module__.startswith("kingslayer.") and field in texts_in(base):
+            return texts_in(base)[field]
     raise MissingText(f"{owner.__module__}.{owner.__name__}.{field} needs a docstring below its declaration")
 
 
 @functools.cache
-def _texts_in(owner: type) -> dict[str, str]:
-    """Return the text of each field that the body of a class describes."""
-    (definition,) = ast.parse(textwrap.dedent(inspect.getsource(owner))).body
-    assert isinstance(definition, ast.ClassDef)
+def texts_in(owner: type | ModuleType) -> dict[str, str]:
+    """Return the text of each field of a class, or each constant of a module, that its own source describes."""
+    module = ast.parse(textwrap.dedent(inspect.getsource(owner)))
+    definition = module.body[0] if isinstance(owner, type) else module
+    assert isinstance(definition, ast.ClassDef | ast.Module)
 
     texts = {}
     for section in _SECTION.split(ast.get_docstring(definition) or "")[1:]:
@@ -62,7 +70,7 @@ def _texts_in(owner: type) -> dict[str, str]:
                 ast.AnnAssign(target=ast.Name(name)) | ast.Assign(targets=[ast.Name(name)]),
                 ast.Expr(ast.Constant(str(text))),
             ):
-                texts[name] = text
+                texts[name] = inspect.cleandoc(text)
     return texts
 
 
@@ -95,3 +103,8 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Return a Markdown table."""
     lines = [head, ["---"] * len(head), *rows]
     return "\n".join("|" + "|".join(one_line(cell).replace("|", r"\|") for cell in line) + "|" for line in lines)
+
+
+def members(enum: type[Enum], head: str) -> str:
+    """Return the table of an enum's values."""
+    return table((head, "meaning"), ((f"`{member.value}`", text_of(enum, member.name)) for member in enum))

@@ -1,6 +1,10 @@
 """Access: links between clients and some nodes are cut or shaped, in one direction or both.
 
 To shape a link is to degrade its packets, as in packets.py. The test packets of link_tests.py verify the fault.
+
+They travel between the harness and the node, in both directions. The fault also affects client processes, and the
+harness's own status requests. On a cut link, outgoing UDP goes to a queue that nobody reads, because a rule that drops
+it would give the server EPERM.
 """
 
 from __future__ import annotations
@@ -38,19 +42,19 @@ NO_EFFECTS = PacketEffects()
 
 
 class AccessParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
-    """Parameters of a network fault between clients and nodes, which drops all packets or applies PacketEffects.
+    """The links between the clients and some nodes are cut, or their packets are delayed or lost.
 
-    Attributes:
-        target, nodes, otherwise: the nodes whose links to clients are affected, as in TargetParams.
-        direction: which packets are affected: those from clients, those to clients, or both.
-        cut: whether no packet gets through.
+    The nodes still reach each other. UDP port 47113 must be free on kingslayer's own address. Runs over SSH share that
+    address, so they take another port if that one is in use.
     """
 
     target: Target
     nodes: tuple[str, ...]
     otherwise: str = ""
     direction: Direction = "both"
+    """With `from-clients`, requests are affected. With `to-clients`, answers are, after the operation happened."""
     cut: bool = False
+    """Whether no packet gets through. Otherwise the effects of [packets](#packets) apply."""
 
     def __post_init__(self) -> None:
         check_target(self.target, self.nodes, self.otherwise)

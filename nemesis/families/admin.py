@@ -32,14 +32,19 @@ ANSWER_S: Final = 1.0
 
 
 class AdminParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of an admin fault. The node performs the first of `actions` that the system supports.
+    """One node is asked to perform an administrative operation, which is retried for up to 30 s.
 
-    Attributes:
-        shares: the resources that other faults may disturb at the same time. If any are listed, the action may fail.
+    A description lists its operations in [`[actions]`](description.md#actions). The built-in systems have [their
+    own](systems.md#admin-actions).
     """
 
     actions: tuple[Action, ...]
+    """The fault performs the first of these that the system supports."""
     shares: tuple[Literal["servers", "links", "access"], ...] = ()
+    """The resources that other faults may disturb meanwhile, except during `alarm`.
+
+    A failure is then no error, and is recorded as `unconfirmed`.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

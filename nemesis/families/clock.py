@@ -2,6 +2,14 @@
 
 A clock *reading* is taken inside a server process. It has the measured `offset_ns`, the `error_ns` of that measurement,
 and the offset that the skew should give at that moment (`wanted_ns`).
+
+The agent patches each server's vDSO; see clusters/agent/vdso.py. It takes a reading in every process after the
+injection, before the heal and after the heal. Restarted servers and child processes get the same wrong time. The agent
+looks for new processes every 50 ms, so a very short-lived one may see the correct time. If another fault has killed all
+affected servers, the verification waits up to 30 s for one to restart.
+
+Random schedules choose offsets from 5 ms to 2 days, periods from 20 ms to 2 s, and drift rates from 0.01 to 0.5, each
+on a logarithmic scale.
 """
 
 from __future__ import annotations
@@ -52,24 +60,39 @@ WARNING = (
 
 
 class ClockParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a clock skew.
+    """The servers and their child processes see a wrong time.
 
-    Attributes:
-        shape: "offset" jumps once by `offset_ms`. "strobe" jumps by `offset_ms` and back in each `period_s`. "drift"
-            gains `rate` seconds a second. "walk" takes each offset in `walk_ms` for `period_s`, again and again.
-        offset_ms: how far the clock is ahead; negative if it is behind.
-        period_s: the cycle length of "strobe", or the step length of "walk".
-        rate: the drift in seconds per second; must be greater than -1.
-        walk_ms: the successive offsets of "walk".
-        clocks: "realtime" is the wall clock. "monotonic" drives timers and timeouts; skewing it is dangerous.
+    This fault is for systems that rely on the wall clock, as Redis does for its TTLs. etcd's leases and elections use
+    the monotonic clock, so by default the fault does not affect them.
+
+    It needs a 64-bit program on x86_64 or [aarch64](platforms.md), and the right to trace it. It does not affect
+    timers, the kernel's timestamps on files and packets, or programs that read the clock by a direct system call. When
+    kingslayer stops a thread, a call such as `epoll_wait` may end with EINTR.
     """
 
     shape: Shape
+    """How the clock is wrong.
+
+    - `offset`: it jumps once by `offset_ms`.
+    - `strobe`: it alternates between `offset_ms` and the correct time, for half a `period_s` each.
+    - `drift`: it gains `rate` seconds in each second.
+    - `walk`: it cycles through `walk_ms`, and keeps each offset for `period_s`.
+    """
     offset_ms: float = 0.0
+    """How far the clock is ahead; negative if it is behind."""
     period_s: float = 0.0
+    """The length of a cycle of `strobe`, or of a step of `walk`."""
     rate: float = 0.0
+    """The drift in seconds per second, above -1."""
     walk_ms: tuple[float, ...] = ()
+    """The successive offsets of `walk`."""
     clocks: tuple[ClockName, ...] = ("realtime",)
+    """`realtime` is CLOCK_REALTIME, with its coarse and TAI variants.
+
+    `monotonic` is CLOCK_MONOTONIC and CLOCK_BOOTTIME, which in practice jump only in resumed virtual machines, so
+    random schedules leave them alone. A program that sleeps until an absolute time, as Java and Python do, may then
+    hang for as long as the offset.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

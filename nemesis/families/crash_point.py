@@ -10,6 +10,11 @@ Each action stays within what a machine may do to a correct server:
 - delay: the disk is slow.
 
 The base class in points.py chooses a site, suspends the thread that gets there, and records that in `hits`.
+
+seccomp reports the calls to the agent. The fault is verified by the agent's record of the blocked call, and by the exit
+of a killed server. If a background task runs at least every 10 s, `kill` and `power` may wait for it past the fault's
+scheduled end. Successive faults then hit before and after the first call at each of its sites, and then the later
+calls, up to the eighth.
 """
 
 from __future__ import annotations
@@ -44,16 +49,39 @@ ACTIONS: Final[tuple[Action, ...]] = ("kill", "kill", "power", "power", "tear", 
 
 
 class CrashPointParams(PointParams, frozen=True, kw_only=True):
-    """Parameters of a failpoint in a system call on a data file.
+    """A server's file operations become failpoints, without a special build.
 
-    Attributes:
-        action: what happens after the thread has been suspended. A system that does not survive `power`, or has
-            no disk of its own, is killed instead of losing data.
-        after: whether a crash comes after the call. If neither this nor `site` is set, the fault decides at run time.
+    This finds bugs that need a crash at one exact moment, such as between a write and its fsync. One thread is blocked
+    just before it creates, writes, flushes or otherwise changes a file in the node's folder. The other threads keep
+    running, so they may acknowledge data that is not stored yet. Then comes the `action`.
+
+        kingslayer run etcd:3.5.1 --nodes 1 --nemesis crash-point
+
+    A *site* is a system call together with a file, such as `fdatasync of data/member/wal/*.wal`. A run stores up to
+    1,000 sites in sites.json, and says which of them no fault has hit. Replays and `kingslayer shrink` wait for the
+    site that was hit.
+
+    The fault needs Linux 5.5, and 5.6 for `tear`. It does not see writes through `mmap` or io_uring, output on stdout
+    and stderr, or a truncation by `openat2`. If a file reuses the descriptor of a closed socket, its writes are missed
+    for up to 0.2 s. A signal may interrupt a watched call with EINTR. The server is slower for the whole run.
     """
 
     action: Action
+    """What happens to the blocked call.
+
+    - `kill`: the server is killed, and the call never happens.
+    - `power`: the node also loses its [power](#power). Without loop devices, or if the system does not survive `power`,
+      this action and `tear` only kill.
+    - `tear`: only the first 512-byte sectors are written, and the server is killed. Not for copies inside the kernel,
+      such as `sendfile`.
+    - `fail`: the call returns EIO. The server may then exit or panic. Not for Linux AIO.
+    - `delay`: the call continues.
+    """
     after: bool | None = None
+    """Whether `kill` and `power` come just after the call instead.
+
+    Without this and `site`, successive faults try both.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

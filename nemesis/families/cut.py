@@ -15,15 +15,12 @@ from kingslayer.nemesis.targets import pick
 
 
 class CutParams(ConnectionParams, frozen=True):
-    """Parameters of a fault that closes client connections in the middle of a message.
-
-    Attributes:
-        direction: whether the bytes of requests or of answers are counted.
-        after_bytes: the number of bytes that each connection passes before it is closed.
-    """
+    """Client connections close in the middle of a message."""
 
     direction: Direction = "answers"
+    """Whether the bytes of requests or of answers are counted."""
     after_bytes: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 1
+    """The number of bytes that each connection passes before it is closed."""
 
     def trouble(self) -> Trouble:
         return Trouble("cut", self.direction, self.after_bytes)

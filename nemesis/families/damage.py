@@ -6,6 +6,8 @@ under this fault only shows how a system handles damage, and the family is used 
 
 For the same reason, the heal never restores the original bytes. The server has run on the damaged ones, and may have
 made new promises since then. So the node leaves the cluster, and comes back as a new member with an empty disk.
+
+The fault is verified by the file's size and digest before and after. The heal records whether the server still ran.
 """
 
 from __future__ import annotations
@@ -36,21 +38,29 @@ AGE_S_MAX: Final = 10.0
 
 
 class DamageParams(MembershipParams, frozen=True, kw_only=True):
-    """Parameters of damage: the node, the files, and the kind of damage.
+    """One server is killed, its files are damaged, and it starts again. It may refuse to, and the heal replaces it.
 
-    Attributes:
-        how: "flip" flips one bit, "truncate" removes the end, and "old" puts back copies that are `age_s` old.
-            The others hit one chunk: "misplace" copies another chunk over it, "zero" clears it, and "stale" makes it
-            as it was `age_s` ago.
-        files: the kind of files, such as log or database; see HasFiles.
-        share: the position of the damage, as a share of what is written in the newest file, 0 to 1. Not for "old".
-        age_s: the age of the copies, up to 10. For "old" and "stale" only.
+    **An anomaly under this fault need not be a bug.** A node whose log lost its end has forgotten votes and entries
+    that it acknowledged, so even correct Raft can lose committed data. The fault supports the same systems as
+    [membership](#membership). A description also needs `[files]`.
     """
 
     how: How
+    """The kind of damage. Random schedules use only the first three.
+
+    - `flip`: one bit of the newest file is flipped.
+    - `truncate`: the newest file is cut off.
+    - `old`: all chosen files are rolled back by `age_s`.
+    - `misplace`: one chunk of 512 bytes in the newest file is overwritten with the chunk next to it.
+    - `zero`: one chunk reads as zeros.
+    - `stale`: one chunk is rolled back by `age_s`.
+    """
     files: str
+    """`log` is the write-ahead log, and `database` is the stored state."""
     share: float = 0.0
+    """The position of the damage, as a fraction of what has been written to the newest file."""
     age_s: float = 0.0
+    """How long before the kill `old` and `stale` take their copy, up to 10."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -15,13 +15,10 @@ from kingslayer.nemesis.targets import pick
 
 
 class DelayAnswerParams(ConnectionParams, frozen=True):
-    """Parameters of a fault that delays the server's responses on client connections.
-
-    Attributes:
-        delay_ms: how long each answer is held back. The heal ends that early.
-    """
+    """Answers on client connections arrive late."""
 
     delay_ms: Annotated[float, msgspec.Meta(ge=10, le=3_600_000)] = 1000.0
+    """How long each answer is held back. The heal ends that early."""
 
     def trouble(self) -> Trouble:
         return Trouble("delay", "answers", delay_ms=self.delay_ms)

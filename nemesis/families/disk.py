@@ -1,4 +1,13 @@
-"""Disk: the disks of some nodes are full, read-only or slow. Servers may crash, and the heal starts them again."""
+"""Disk: the disks of some nodes are full, read-only or slow. Servers may crash, and the heal starts them again.
+
+For "full", a file takes all free space, and grows when the server deletes something. "read-only" uses the mount option
+`abort`, as when a disk fails. For "slow", seccomp lets the agent intercept fsync, fdatasync, sync_file_range, msync,
+sync and syncfs, even in statically linked programs.
+
+The fault is verified by writing and flushing 64 KiB, which must fail or take as long as planned, and must work after
+the heal. After a live heal, a server takes part in a write if its applied index grows or, where nodes report none, if
+it acknowledges a write. The heal records such servers as `survivors`.
+"""
 
 from __future__ import annotations
 
@@ -53,20 +62,34 @@ RECOVER_S: Final = 4.0
 
 
 class DiskParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a disk fault.
+    """Disks are full, read-only or slow. This needs the same privileges as [power](#power).
 
-    Attributes:
-        trouble: full, read-only (also for files that are open), or slow.
-        hold_ms: how long each flush is delayed, 20 to 2000. For slow disks only.
-        during: an admin action to request while the disk is faulty, if the system supports it; "work" requests none.
-        heal: "live" repairs a full disk under the running server. "restart" kills the server first, which a read-only
-            disk always needs. None means "restart", but see `_new_defaults`.
+    A server may die during the fault or soon after it, unless its description promises `outlives_full_disk`. If it
+    cannot start afterwards, that is an anomaly. A server with preallocated files notices a full disk only when it has
+    used them up.
     """
 
     trouble: Trouble
+    """What is wrong with the disk.
+
+    - `full`: no block is free (ENOSPC).
+    - `read-only`: nothing can be written, not even to open files (EROFS).
+    - `slow`: each flush is delayed. That does not delay io_uring, Linux AIO with `RWF_NOWAIT`, or ordinary writes with
+      O_SYNC or O_DSYNC.
+    """
     hold_ms: float = 0.0
+    """How long each flush is delayed, 20 to 2000. For slow disks only."""
     during: Literal["work", "defragment", "snapshot"] = "work"
+    """An [admin operation](#admin) to request meanwhile. `work` requests none."""
     heal: Literal["live", "restart"] | None = None
+    """What happens to a server on a full disk.
+
+    The default is `live`, except in simulated and exact runs, and with `--schedule`.
+
+    - `live`: the disk is freed while the server runs, which finds servers whose memory and disk disagree after a failed
+      write. A server that takes part in no write within 4 s plus `failover_s` is restarted. That is no anomaly.
+    - `restart`: the server is killed first, and started again. A read-only disk is always healed in this way.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

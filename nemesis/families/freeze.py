@@ -1,6 +1,8 @@
 """Freeze: SIGSTOP stops client processes in the middle of their operations. Later they go on, and notice nothing.
 
 A long garbage collection or a suspended laptop does the same to a client that believes that it holds a lock.
+
+The states of the processes verify the fault.
 """
 
 from __future__ import annotations
@@ -20,15 +22,16 @@ HINT = "a client process may have crashed; look for its last output in the termi
 
 
 class FreezeParams(Params, frozen=True):
-    """Parameters of a freeze.
+    """Client processes stop in the middle of their work, as in a long garbage collection, and continue without
+    noticing.
 
-    Attributes:
-        target: how many of the client processes to stop: one, half of them (rounded up), or all.
-        first: the index of the first one, from 0. It is taken modulo their number.
+    A run with this fault has four `--client-processes` by default.
     """
 
     target: Literal["one", "half", "all"]
+    """How many of the client processes to stop: one, half of them (rounded up), or all."""
     first: int
+    """The index of the first one, from 0. It is taken modulo their number."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> FreezeParams:

@@ -3,6 +3,9 @@
 A correct server must tolerate both, because a real machine can deschedule a thread or crash at any instruction.
 
 `during` names an admin action that the fault requests in order to reach rarely used code; "work" requests none.
+
+While a fault waits, the agent attaches with ptrace, and sets a one-shot breakpoint in each function. When the fault
+`clock` needs ptrace, the agent detaches for that moment, which releases a blocked thread early.
 """
 
 from __future__ import annotations
@@ -32,15 +35,19 @@ Action = Literal["kill", "delay"]
 
 
 class FunctionPointParams(PointParams, frozen=True, kw_only=True):
-    """Parameters of a failpoint at a Go function's entry.
+    """The functions of a Go server become failpoints: a thread is blocked at the entry of one.
 
-    By default, any function of the server's own code qualifies.
+        kingslayer run etcd --nemesis function-point --points 'raft|lease'
 
-    Attributes:
-        action: whether the server is killed or the thread resumes, after the thread has been suspended.
+    Stripped release binaries work, because they keep Go's function table. Without `--points`, a fault chooses among the
+    packages of the server's own organization, such as `go.etcd.io`. `during` cannot be `start`.
+
+    The fault needs x86_64 or aarch64. It cannot hit inlined functions, Go's runtime or its package `syscall`. If a
+    garbage collection starts while a thread is blocked, the whole server waits for that thread.
     """
 
     action: Action
+    """Whether the server is then killed, or the thread continues."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

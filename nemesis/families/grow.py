@@ -19,18 +19,27 @@ MIB_MAX: Final = 64
 
 
 class GrowParams(Params, frozen=True):
-    """Parameters of a growth.
+    """The clients of `register`, `lock`, `election` and `task-claim` store much data, in values, keys or
+    `{task.payload}`.
 
-    Attributes:
-        mib: how much the clients store, if the server accepts it in a few seconds.
-        asks: from now on, clients ask about the newest large items whenever the cluster has recovered.
-        burst: the number of small items that the clients send in place of `mib`, each with a very short timeout.
-            A leader without a quorum collects them in its log.
+    Batches, chunks and buffers have limits in bytes, which small integers never reach. The history leaves the padding
+    out: the key `big7-value-40000` has a value of 40,000 bytes, which a read shows as 1 if it is whole, and as 2 if it
+    is damaged.
+
+    kingslayer first measures how much the server accepts, and stays below that. So a server that dies of a large value
+    without any fault is not reported. All growths of a run store at most 64 MiB, and less on a slow or small server.
+    Then `large-log` and `large-snapshot` end early, and other runs warn that further growths store nothing.
     """
 
     mib: float = 3.0
+    """How many MiB the clients store, if the server accepts that in a few seconds."""
     asks: bool | UnsetType = UNSET  # unset, it stays out of the history
+    """Whether clients ask about the newest large items from now on, whenever the cluster has recovered."""
     burst: int | UnsetType = UNSET
+    """Instead of `mib`, send up to this many small items within 2 s, and wait only 50 ms for each answer.
+
+    A leader without a quorum collects them in its log.
+    """
 
     def __post_init__(self) -> None:
         if not 0 < self.mib <= MIB_MAX:

@@ -22,7 +22,11 @@ VERIFY_S: Final = 0.02
 
 
 class IdleParams(Params, frozen=True):
-    """Parameters of the idle fault. Every family needs such a struct, even an empty one."""
+    """The clients stop until all active faults are healed, and every replica has caught up.
+
+    New writes can repair a replica that is stuck, and so hide it. The fault is of use only beside others, in a schedule
+    or a scenario.
+    """
 
 
 class Idle:

@@ -1,4 +1,8 @@
-"""Kill: SIGKILL ends servers, and the data in their memory is lost. The heal starts them again with their disks."""
+"""Kill: SIGKILL ends servers, and the data in their memory is lost. The heal starts them again with their disks.
+
+The fault is verified by the server's exit, and by the new process after the heal. It counts as healed even if that
+process then exits: a server that never comes back is an anomaly, and not an error of the fault.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,10 @@ from kingslayer.platforms.signals import SIGKILL
 
 
 class KillParams(TargetParams, frozen=True):
-    """Parameters of a kill: the nodes whose servers get SIGKILL."""
+    """Servers die without warning, and start again with the data on their disks.
+
+    The kernel's page cache survives, so this tests a process crash. For a machine crash, use [power](#power).
+    """
 
 
 def choose(random: Random, nodes: Sequence[str]) -> KillParams:

@@ -7,6 +7,8 @@ disk.
 
 The base classes call `_plan_stages`, arm the failpoints, and then run `_do_work` in the background. `during` names an
 admin action to request meanwhile; "work" requests none.
+
+The fault is verified like a pause and like a crash-point. If the server reaches no failpoint, the verdict has a note.
 """
 
 from __future__ import annotations
@@ -54,15 +56,20 @@ AFTERWARDS_S: Final = 0.3
 
 
 class LagParams(CrashPointParams, frozen=True, kw_only=True):
-    """Parameters of a fault that makes a server fall behind, and then triggers a failpoint as it catches up.
+    """One server is paused until it is far behind, and resumes with a [crash-point](#crash-point) armed.
 
-    The admin action named in `during` is repeated during the catch-up.
+    This tests the code that runs only while a server catches up, such as the installation of a snapshot. The admin
+    operation in `during` is repeated until the server is ready.
 
-    Attributes:
-        behind_s: the minimum length of the pause. If the system has the action "fill-log", it runs during the pause.
+        kingslayer run etcd:3.5.1 --nodes 3 --nemesis lag --option settings=small --workload watch --option watches=long
     """
 
     behind_s: float = 1.0
+    """The minimum length of the pause.
+
+    On etcd, kingslayer meanwhile commits up to about 7,000 entries that change no data. With `settings=small`, the
+    leader must then send a snapshot.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -10,7 +10,7 @@ from kingslayer.nemesis.connections import LossParams, choose_loss, connection_f
 
 
 class LoseAnswerParams(LossParams, frozen=True):
-    """Parameters of a fault that drops responses on client connections, after the server has executed the request."""
+    """Each client connection loses an answer, after the server has executed the request, and all later data."""
 
     def trouble(self) -> Trouble:
         return Trouble("lose", "answers", self.after, hangs=self.hangs)

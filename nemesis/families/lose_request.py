@@ -10,7 +10,7 @@ from kingslayer.nemesis.connections import LossParams, choose_loss, connection_f
 
 
 class LoseRequestParams(LossParams, frozen=True):
-    """Parameters of a fault that drops requests on client connections before they reach the server."""
+    """Each client connection loses a request before it reaches the server, and all later data."""
 
     def trouble(self) -> Trouble:
         return Trouble("lose", "requests", self.after, hangs=self.hangs)

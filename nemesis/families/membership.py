@@ -8,6 +8,13 @@ rules keep that sound:
 - A node joins only after all removed servers have ended, and all others know the members. Otherwise a server with an
   old list of members could form a majority with empty nodes.
 - No other fault starts the server of a node that was asked to leave; see `Combining.reserved`.
+
+The fault is verified by every node's member list, and by the exit of the removed server. After the heal, the new member
+must run, and every node must list it. The result lists the nodes as `removed` (the cluster has confirmed it), `refused`
+(a healthy cluster has rejected the requests) or `interrupted` (another fault left the outcome unknown).
+
+etcd refuses a change until its members have been connected for five seconds. The request is repeated for up to 30 s,
+which may delay later faults. The spare members of the workload `membership` are left alone.
 """
 
 from __future__ import annotations
@@ -68,21 +75,36 @@ class _Removal(Enum):
 
 
 class MembershipParams(TargetParams, frozen=True):
-    """Parameters of a change of members: the nodes that leave, one after the other.
+    """Nodes leave the cluster one after the other, as long as two stay.
 
-    Attributes:
-        shares: "links" allows network faults during the change, and "servers" allows kills, pauses and restarts of
-            other nodes. Random plans never set it.
-        runs_on: a removed server keeps running with its data until the heal, and clients may still ask it.
-        restarts_joiner_ms: the first new member is killed and started again when its server has run for so long. Only
-            a description says how to start a server that has half joined.
-        crashes_joiner: the maximum number of kills of that member, each at a new crash site. It overrides the delay.
+    Later they join as new members with empty disks.
+
+    Random schedules remove one node at a time. If the cluster refuses to remove its leader, a follower leaves instead.
+    The fault supports etcd, the coordinator and descriptions with `[members]`. It also supports NATS and ZooKeeper if
+    you name it. On those two and on your own Python systems, only one node leaves, and its server ends.
+
+    If a node cannot join again, the run is an error. That is no anomaly, because a correct server may need long for it.
+    On etcd, the coordinator and descriptions, a join gets 30 s, or up to two minutes while the node's applied index
+    grows.
     """
 
     shares: tuple[Literal["links", "servers"], ...] = ()
+    """`links` lets network faults overlap the change, and `servers` faults of other nodes' servers.
+
+    A kill or pause spares the nodes that leave. If it came first, another node leaves in place of its target.
+    """
     runs_on: bool = False
+    """Whether a removed server keeps running with its data until the heal, and clients still ask it.
+
+    It may exit or start elections, but must not give stale answers.
+    """
     restarts_joiner_ms: float = 0
+    """Kills and restarts a description's first joining server when it has run for this long."""
     crashes_joiner: int = 0
+    """Instead, does so before each of up to this many [new crash sites](scenarios.md#crash-sites).
+
+    The run needs a `crash-point` fault.
+    """
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -4,6 +4,12 @@ The thread is held at the entry of a Go function. The node is cut off until anot
 when the node has heard of that. A scheduler and a network may do the same to any correct server.
 
 The candidate functions are found by tracing: the leader calls them repeatedly, and its followers do not.
+
+Those that the run has not tried come first. Methods are preferred if their type also has methods that only followers
+run. The stored schedule has the `site`, so a replay holds the same function.
+
+The measured hold and test packets verify the fault. The evidence also says whether a successor was `elected`, and
+whether the node `noticed` that before its thread woke. A server that needs the held thread cannot notice.
 """
 
 from __future__ import annotations
@@ -46,19 +52,28 @@ HOLD_MS: Final = 3_600_000
 
 
 class OversleepParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a fault that suspends one thread of the leader while another leader is elected.
+    """One thread of the leader is held at the entry of a Go function, while the node is cut off until another one
+    leads.
 
-    Attributes:
-        site: the Go function at whose entry the thread is suspended. If it is empty, the fault chooses one.
-        pattern: a regular expression that is found in the name of each function that the fault may choose.
-        seed: the random seed for choosing the function.
-        within_s: the timeout for each stage of the fault. It defaults to the fault's duration in the schedule.
+    The thread wakes when the node reports the new leader. This finds code that checks its role, and acts after another
+    thread has changed that role. The fault has the limits of [function-point](#function-point).
     """
 
     site: str = ""
+    """The function.
+
+    If it is empty, the fault chooses one that only the leader runs, and seldom one that runs less often than every 150
+    ms.
+    """
     pattern: str = ""
+    """A regular expression that limits that choice.
+
+    On a busy machine, tracing all functions can cost the leader its role.
+    """
     seed: int = 0
+    """The random seed for choosing the function."""
     within_s: float = 3.0
+    """The timeout for each stage of the fault. It defaults to the fault's duration in the schedule."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -2,6 +2,14 @@
 
 A node *shapes* a link by applying these effects to the packets that it receives. The parameter `shape` is something
 else: it selects the links, as for a partition.
+
+An iptables rule drops packets. For the other effects, each link's packets pass through a kernel queue (NFQUEUE) to the
+node's agent. That needs no netem, which many kernels lack. `duplicate` uses NET_RAW.
+
+Up to 40 numbered test packets on every affected link verify the fault, and are repeated until they show the planned
+effects. After the heal, all must arrive once, in order and without the delay. On a link that a partition has cut, only
+the node's rule can be checked. A delay is measured by the monotonic clocks of sender and receiver, which agree only on
+one machine.
 """
 
 from __future__ import annotations
@@ -33,15 +41,16 @@ from kingslayer.nemesis.targets import NO_LEADER
 
 
 class PacketsParams(PacketEffects, frozen=True, omit_defaults=True, kw_only=True):
-    """Parameters of a packet fault between nodes: the PacketEffects, and the links to which they apply.
+    """Packets between nodes are delayed, lost or changed. A value of 0 disables an effect.
 
-    Attributes:
-        shape: the links that a partition of this shape would cut, see grudge.py; or all links.
-        order: the nodes in random order. The shape is applied to it.
+    This fault needs the kernel modules xt_statistic, xt_NFQUEUE and nfnetlink_queue, and handles only a few thousand
+    packets a second. Delays need all nodes on one machine.
     """
 
     shape: Shape | Literal["all"]
+    """Affects the links that a [partition](#partition) of this shape would cut, or `all` links."""
     order: tuple[str, ...]
+    """The nodes in the order in which they take their places in that shape."""
 
     def __post_init__(self) -> None:
         check_order(self.shape, self.order)

@@ -1,4 +1,11 @@
-"""Partition: links between machines are cut, in the shapes of grudge.py. Clients still reach every node."""
+"""Partition: links between machines are cut, in the shapes of grudge.py. Clients still reach every node.
+
+iptables rules on each node drop the packets. Test packets on every link verify that in both directions: an open link
+must deliver them, and on a cut link the rule must count them as dropped.
+
+For a quick heal, the agent sends a SYN to each of its node's sockets that lead to another node. The answer shows the
+sequence numbers, and the agent sends a TCP reset to both ends. Without NET_RAW, the heal is natural.
+"""
 
 from __future__ import annotations
 
@@ -36,30 +43,50 @@ T = TypeVar("T")
 
 
 class PartitionParams(Params, frozen=True):
-    """Parameters of a partition.
+    """Links between nodes are cut. Clients still reach every node: to cut their links, use [access](#access).
 
-    Attributes:
-        shape: which links are cut, see grudge.py.
-        order: the nodes in random order. The shape is applied to it.
-        heal: "quick" also closes the connections between servers, so that they reconnect at once. "natural" leaves the
-            connections to TCP, which may take some seconds more to send again.
-        shares: ["links"] lets it overlap with other partitions. A link is then cut as long as any of them cuts it.
-        group: the store to whose members the shape is applied, in place of the nodes. `members` come first.
-        zones: the machines of all other groups stand with the best connected side, as when a zone is lost. Otherwise
-            they keep all their links.
-        beside: members of stores that stand with the first node, or with the leader that is isolated.
-        links: pairs of a sender and a receiver, among nodes and members of stores. Only these are cut, one way.
+    If the nodes have no peers but share [a store](#services), a partition that leaves `zones` open is played both ways.
+    Random partitions alternate. Your own schedule file is played twice, first with the links to the store, so the run
+    takes twice its time limit. Those links always stay under `--schedule`, and if the description leaves out
+    `service-cut`.
     """
 
     shape: Shape
+    """Which links are cut.
+
+    - `halves`: two halves are cut from each other.
+    - `one`: one node is cut from all others.
+    - `isolate-leader`: the leader is cut from all others.
+    - `majority`: a majority stays together, and every other node is alone.
+    - `majorities-ring`: each node reaches a majority, but no two nodes reach the same one.
+    - `bridge`: two halves are cut from each other, and one more node reaches both.
+    - `one-way`: half of the nodes receive nothing from the others, but can still send to them.
+    """
     order: tuple[str, ...]
+    """The nodes in the order in which they take their places in the shape."""
     heal: Literal["quick", "natural"] = "quick"
+    """`quick` resets the connections between nodes, so that they get ECONNRESET and reconnect at once.
+
+    `natural` waits for TCP to recover by itself, which takes some seconds.
+    """
     shares: tuple[Literal["links"], ...] | UnsetType = UNSET
+    """`["links"]` lets it overlap with other partitions. A link is then cut as long as any of them cuts it."""
     group: str | UnsetType = UNSET
+    """The store to whose members the shape is applied, in place of the nodes."""
     members: tuple[str, ...] | UnsetType = UNSET
+    """The members of that store that come first in the shape."""
     zones: bool | UnsetType = UNSET
+    """Whether the stores stand with the best connected side, as when a zone is lost.
+
+    Otherwise they keep all their links.
+    """
     beside: tuple[str, ...] | UnsetType = UNSET
+    """Members of stores that stand with the first node, or with the leader that is isolated."""
     links: tuple[tuple[str, str], ...] | UnsetType = UNSET
+    """In place of a shape: the links to cut, each from a sender to a receiver, as in `[["n1", "n2"]]`.
+
+    They may end at members of stores.
+    """
 
     def __post_init__(self) -> None:
         if self.links is not UNSET and (not self.links or any(sender == receiver for sender, receiver in self.links)):

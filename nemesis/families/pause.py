@@ -1,4 +1,7 @@
-"""Pause: SIGSTOP stops servers in the middle of their work. After SIGCONT they go on, and do not notice the gap."""
+"""Pause: SIGSTOP stops servers in the middle of their work. After SIGCONT they go on, and do not notice the gap.
+
+The server's children get the signals, too. The state of every thread verifies the fault.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from kingslayer.platforms.signals import SIGCONT, SIGSTOP
 
 
 class PauseParams(TargetParams, frozen=True):
-    """Parameters of a pause: the nodes whose servers get SIGSTOP."""
+    """Servers stop in the middle of their work, and continue later without noticing the gap."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PauseParams:

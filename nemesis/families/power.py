@@ -1,4 +1,14 @@
-"""Power: nodes lose their power, and with it all data that was not flushed to their disks."""
+"""Power: nodes lose their power, and with it all data that was not flushed to their disks.
+
+Each node's folder is an ext4 file system on a sparse loop device. Its journal is committed when a program calls fsync,
+and otherwise every ten minutes, and it is mounted with noauto_da_alloc. The agent kills all processes, shuts the file
+system down without writing the journal (EXT4_IOC_SHUTDOWN), and mounts it again. The servers' output is logged
+elsewhere, so it survives. The file systems are flushed once after the boot, because a cluster that loses its initial
+membership does not start again.
+
+Each power cut is verified on each node: 4 KiB that the agent flushed must still be there, and 4 KiB that it did not
+flush must be gone.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +28,15 @@ from kingslayer.nemesis.targets import TargetParams, pick
 
 
 class PowerParams(TargetParams, frozen=True):
-    """Parameters of a power failure: the nodes that lose power."""
+    """Nodes lose their power: every process dies, and all data that was written but not flushed is gone.
+
+    This tests whether a system calls fsync before it acknowledges a write. etcd with `--option fsync=off` loses writes.
+    Unflushed writes of the last 30 s or so are at risk, and a rename flushes no data. Each node's disk has 1 GB.
+
+    The fault needs Linux 5.8. Network namespaces also need root, `/dev/loop-control` and `mkfs.ext4`. The network stays
+    up, so other nodes see closed connections instead of silence. Disks that lie about fsync are not simulated. For torn
+    writes, use [crash-point](#crash-point).
+    """
 
 
 def choose(random: Random, nodes: Sequence[str]) -> PowerParams:

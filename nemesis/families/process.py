@@ -1,4 +1,14 @@
-"""Process: servers are asked to stop, get signals, crash repeatedly, run only part of the time, or lack memory."""
+"""Process: servers are asked to stop, get signals, crash repeatedly, run only part of the time, or lack memory.
+
+The actions use signals and rlimits, because containers and rootless namespaces may not change cgroups. If a slowed
+server restarts, the new process is slowed too. "memory" lowers RLIMIT_DATA to what the server uses at that moment. etcd
+may then crash, ZooKeeper loses threads, Redis keeps working for a while, and a Python server may accept no more
+connections. The heal records whether the server survived, and starts it if it is dead. A server that got a signal is
+killed first, because it may still be stopping.
+
+The fault is verified by the server's exit ("stop"), its death and start ("restarts"), a signal that is no longer
+pending ("signal"), the states of all threads ("burst", "slow"), or by reading the limit back ("memory").
+"""
 
 from __future__ import annotations
 
@@ -62,21 +72,27 @@ STOP_REQUESTS: Final = 5
 
 
 class ProcessParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of a process fault.
-
-    Attributes:
-        action: "stop" sends SIGTERM. "signal" sends another signal. "burst" and "slow" stop the server for `share` of
-            each `period_s`; a burst is long enough to lose a leader. "restarts" kills and starts the server in each
-            `period_s`. "memory" limits the server to the memory that it has.
-        signal: the name of the signal to send, such as SIGHUP.
-        period_s: the cycle length of "burst", "slow" and "restarts".
-        share: the fraction of each cycle for which the server is stopped; above 0, and at most 0.95.
-    """
+    """Servers get signals, are slowed down, crash repeatedly, or run out of memory."""
 
     action: Action
+    """What happens to the server.
+
+    - `stop`: it gets SIGTERM, repeated every 4 s because Redis may refuse it during a resync, and has 20 s to exit.
+    - `signal`: it gets `signal`.
+    - `burst`: it is paused for `share` of every `period_s`, which can be long enough to trigger an election.
+    - `slow`: the same, but the pauses are so short that it only seems slow.
+    - `restarts`: it is killed and started once in each `period_s`.
+    - `memory`: it cannot allocate any more memory.
+    """
     signal: str = ""
+    """The name of a signal that `pause`, `kill` and the node's agent do not use.
+
+    Random schedules use SIGINT, SIGHUP or SIGQUIT.
+    """
     period_s: float = 0.0
+    """The length of a cycle of `burst`, `slow` and `restarts`."""
     share: float = 0.0
+    """The fraction of each cycle for which the server is stopped; above 0, and at most 0.95."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

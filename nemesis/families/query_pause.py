@@ -1,6 +1,9 @@
 """Query pause: a node is paused between two queries to a service. The second one arrives only after the pause.
 
 The pause exposes code that checks something in one query and acts on it in the next.
+
+A query counts as `within_request` if it closely follows an answer, before the server has replied to a client. If the
+fault catches none for a second, it holds any query.
 """
 
 from __future__ import annotations
@@ -43,26 +46,25 @@ ROUND_S: Final = 2.5
 
 
 class QueryPauseParams(TargetParams, frozen=True):
-    """Parameters of a fault that pauses a server between two queries to a shared service.
-
-    Attributes:
-        least_s: the minimum length of the pause, however late it begins. The default outlasts a TTL of 2 s.
-        within_s: how long to wait for a query. A schedule sets it to the fault's duration.
-        query: hold the first or the second query of a request that competes for a key, such as a claim. Its client
-            waits for the late answer. By default, the pause comes within any request.
-        position: instead, hold this query of a round of the leader's work, counted from 1.
-        round_queries: how many queries such a round has.
-        round_gap_s: the time without a query after which a round begins.
-        quiet_s: how long the node still runs while all its queries are held. It is at least 0.3 with `fencing`.
-    """
+    """A server is paused between two queries to [a shared service](#services)."""
 
     least_s: Annotated[float, msgspec.Meta(ge=0, le=5)] = 2.5
+    """The minimum length of the pause, however late it begins. The default outlasts a TTL of 2 s."""
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    """How long to wait for a query. A schedule sets it to the fault's duration."""
     query: Literal["any", "first", "second"] = "any"
+    """Holds the first or the second query of a request that competes for a key, such as a claim.
+
+    Its client waits for the late answer.
+    """
     position: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """Instead, holds this query of a round of the leader's work, counted from 1."""
     round_queries: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """How many queries such a round has."""
     round_gap_s: Annotated[float, msgspec.Meta(ge=0)] = 0.05
+    """The time without a query after which a round begins."""
     quiet_s: Annotated[float, msgspec.Meta(ge=0, le=10)] = 0.0
+    """How long the node still runs while all its queries are held. It is at least 0.3 with `fencing`."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryPauseParams:

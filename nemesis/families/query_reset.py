@@ -24,22 +24,22 @@ NEW_QUERIES_MAX: Final = 12
 
 
 class QueryResetParams(TargetParams, frozen=True):
-    """Parameters of a fault that replaces responses from a shared service with TCP resets.
-
-    Attributes:
-        share: the fraction of responses that are lost. If it is high, retries rarely succeed.
-        within_s: how long to wait for the first lost answer. A schedule sets it to the fault's duration.
-        lost: "queries" are reset before the service gets them. "new-queries" does that once to each query that a node
-            has not sent in the first LEARN_S, such as each step of a takeover. Queries are told apart by their size.
-        once: each node gets one reset, and is then left alone.
-        all_after_s: this long after the first reset, `share` becomes 1. With 0, it stays.
-    """
+    """Answers of [a shared service](#services) are replaced by TCP resets, after the service has done the work."""
 
     share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.15
+    """The fraction of responses that are lost. If it is high, retries rarely succeed."""
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    """How long to wait for the first lost answer. A schedule sets it to the fault's duration."""
     lost: Literal["answers", "queries", "new-queries"] = "answers"
+    """`queries` are reset before the service gets them.
+
+    `new-queries` does that once to each query that a node has not sent in the first 2 s, such as each step of a
+    takeover. Queries are told apart by their size.
+    """
     once: bool = False
+    """Whether each node gets one reset, and is then left alone."""
     all_after_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    """This long after the first reset, `share` becomes 1. With 0, it stays."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> QueryResetParams:

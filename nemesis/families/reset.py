@@ -11,7 +11,7 @@ from kingslayer.nemesis.targets import pick
 
 
 class ResetParams(ConnectionParams, frozen=True):
-    """Parameters of a reset: the nodes or workers whose client connections are reset."""
+    """[Client connections](#connections) are reset, and so is each new one until the heal."""
 
     def trouble(self) -> Trouble:
         return Trouble("reset")

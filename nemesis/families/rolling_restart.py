@@ -34,16 +34,18 @@ POLL_S: Final = 0.05
 
 
 class RollingRestartParams(Params, frozen=True):
-    """Parameters of a rolling restart.
+    """The nodes restart in an order that makes a freshly restarted follower the only possible leader.
 
-    Attributes:
-        order: the intended next leader, the minority that falls behind, and then the others. The leader is moved to the
-            end.
-        gap_s: how long clients work between two steps.
+    If that follower missed something while it caught up, the other nodes inherit the loss. The report says which node
+    became the leader.
+
+        kingslayer run zookeeper:3.9.3 --nodes 5 --nemesis rolling-restart --rate 100 --interval 8
     """
 
     order: tuple[str, ...]
+    """The intended next leader, the minority that falls behind, and then the others. The leader is moved to the end."""
     gap_s: float = 0.5
+    """How long clients work between two steps."""
 
     def __post_init__(self) -> None:
         if len(set(self.order)) != len(self.order) or len(self.order) < NODES_MIN:

@@ -15,9 +15,10 @@ from kingslayer.nemesis.targets import TargetParams, pick_nodes
 
 
 class ServiceCutParams(TargetParams, frozen=True):
-    """The nodes that lose the stores. With `quiet`, they get only reads of keys that they have just been asked for."""
+    """Some nodes are cut off from all [shared services](#services)."""
 
     quiet: bool = False
+    """Whether those nodes get only reads, of keys that they have just been asked for."""
 
 
 def choose(random: Random, nodes: Sequence[str]) -> ServiceCutParams:

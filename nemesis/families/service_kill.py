@@ -15,11 +15,14 @@ from kingslayer.nemesis.targets import Params, Target
 
 
 class ServiceKillParams(Params, frozen=True, omit_defaults=True):
-    """The store, and which of its members are killed."""
+    """[Shared services](#services) crash and restart."""
 
     group: str = ""
+    """The service. By default, each one that has `survives = ["kill"]`."""
     target: Target = "all"
+    """Which of its members are killed."""
     members: tuple[str, ...] = ()
+    """The members to kill, by name."""
 
     def __post_init__(self) -> None:
         if self.members and not self.group:

@@ -11,7 +11,7 @@ from kingslayer.nemesis.targets import pick
 
 
 class SilenceParams(ConnectionParams, frozen=True):
-    """Parameters of a silence: the nodes or workers whose client connections stall."""
+    """[Client connections](#connections) stay open and carry nothing. The heal delivers the data that was held back."""
 
     def trouble(self) -> Trouble:
         return Trouble("silence")

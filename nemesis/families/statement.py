@@ -8,6 +8,15 @@ period in which the relays do so. The relays owe a statement a hit until this ac
 
 A replica that *vanishes* is killed while the relay keeps its database sessions open, as if its machine had lost power.
 If the system declares `open_session_s`, the database must end such a session by itself within that time.
+
+A NAT rule leads the nodes' connections to the relay. A statement is hit up to four times a second, but only once by
+"vanish". The fault waits up to 8 s longer for statements that it still expects. For a refusal, the database gets an
+invalid request. The relay counts a refusal or a lost answer when the database has answered, which verifies the fault.
+The check `statements` names those that an action missed.
+
+A statement's name has no values: `UPDATE tasks SET state = ? WHERE id = ? #e01c4ea4`, or `SET lock:? NX PX`. The digest
+tells apart statements that differ in a constant word, but not in a number or a bound parameter. A script is named by
+its SHA-1 and its first words, and a commit by the statement before it.
 """
 
 from __future__ import annotations
@@ -62,24 +71,58 @@ _NAMES_CHARS: Final = 250
 
 
 class StatementParams(TargetParams, frozen=True, kw_only=True):
-    """Parameters of the failpoints at database statements.
+    """The statements that the nodes send to PostgreSQL or Redis become failpoints, including those of background jobs.
 
-    Attributes:
-        action: the database refuses the statement, its answer is lost, it is delayed, or its replica vanishes.
-            Or it meets a conflict, its answer never comes, or it fails while its replica starts.
-        statements: the names of the statements to hit. Until a replica has sent one of them, all are hit.
-        hold_ms: how long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s.
-        within_s: how long statements are hit. A schedule sets it to the fault's duration.
-        once: each target gets one hit, and is then left alone. A statement that this action has never hit is preferred.
-        lease: hit only the requests that name the `key` of [lease]. Without `once`, each of them is hit until the heal.
+    A relay on the service's machine learns the distinct statements. One fault applies its `action` to each, so a rare
+    statement is hit as surely as a frequent one. Each node gets one hit at a time: the statements that follow pass, so
+    an ignored error shows. An anomaly names the statement, the action and the operation that are its likeliest cause.
+    That is a guess, and changes no verdict.
+
+    - The database sees its own address as the client's, and logs each refusal as an error about
+      `kingslayer_refuses_this`.
+    - Open database sessions end with the fault. With `open_session_s`, the one that was hit stays open, and the heal
+      waits that long. If it blocks others, the database must end it, by a timeout or by TCP keepalives.
+    - The relay answers the TCP keepalives of both sides. If your service relies on them, do not combine this fault with
+      `service-cut` or with a failover of the store. The suite plays neither combination.
+    - Commands such as BEGIN, ROLLBACK, AUTH and SUBSCRIBE are not hit, nor are the statements of other shared services.
+    - TLS, other protocols, and statements after the first 200 pass unchanged. They get `query-reset` or `query-pause`
+      instead, and the results page says so.
     """
 
     action: Action
+    """What happens to a statement. Random schedules choose among the first four.
+
+    - `refuse`: the database rejects it, and aborts its transaction. PostgreSQL reports a cancelled query (57014), and
+      at a commit it ends the session (57P01). Redis answers BUSY.
+    - `lose`: the database executes it. The node gets a TCP reset in place of the answer.
+    - `delay`: it waits for `hold_ms` while others overtake it. If many wait already, further hits wait for 0.2 s.
+    - `vanish`: the server is killed as it sends it, and starts again. Its sessions stay open and silent for `hold_ms`.
+    - `conflict`: PostgreSQL reports a serialization failure (40001) or a deadlock (40P01). The former needs a server
+      that names its isolation level, as with `PGOPTIONS="-c default_transaction_isolation=serializable"`. If no
+      statement can get either, the action is `refuse`.
+    - `silence`: the database executes it, and the node hears nothing more on that connection for `hold_ms`. With
+      `silent_session_s` it never does, and the heal waits that long.
+    - `start`: the servers restart until each of their first connections and statements has failed once, also SUBSCRIBE,
+      PING and SCRIPT LOAD. A server may exit, but may not stay up without doing its work.
+    """
     statements: tuple[str, ...] = ()
+    """The names of the statements to hit.
+
+    Until a node has sent one of them, all are hit. A stored schedule lists those that were hit.
+    """
     hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
+    """How long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s."""
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
+    """How long statements are hit. A schedule sets it to the fault's duration."""
     once: bool = False
+    """Whether each target gets one hit, and is then left alone.
+
+    A statement that this action has never hit is preferred.
+    """
     lease: bool = False
+    """Whether only the requests that name the `key` of [`[lease]`](description.md#lease) are hit: each one until the
+    heal, or one with `once`. A `delay` then hangs.
+    """
 
 
 def choose(random: Random, nodes: Sequence[str]) -> StatementParams:

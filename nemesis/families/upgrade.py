@@ -2,6 +2,8 @@
 
 Each fault changes one node, so the cluster works with two versions between the faults. A node goes back to the old
 version only where upstream supports that. Otherwise, when all nodes are upgraded, further faults only restart them.
+
+The fault is verified by the exit of the old server, and by the version that the node reports after the heal.
 """
 
 from __future__ import annotations
@@ -27,17 +29,25 @@ VERSION_POLLS_MAX: Final = 3000
 
 
 class UpgradeParams(Params, frozen=True):
-    """Parameters of an upgrade.
+    """One server is stopped, and the heal starts the next version on the same data. So the cluster runs mixed versions.
 
-    Attributes:
-        order: the first of these nodes that still has the old version is upgraded.
-        end: "kill" sends SIGKILL. "stop" sends SIGTERM first, and waits for about ten seconds.
-        back: whether to downgrade the first node that has the new version instead, if that is supported.
+        kingslayer run etcd:3.5.1 --nemesis upgrade,kill
+
+    The next version is the one that `kingslayer systems` lists after the current one, or the one that you give with
+    [`--upgrade-to`](builds.md#upgrade-to-your-build). The fault supports etcd, ZooKeeper, Consul, NATS, Redis, Redlock,
+    and descriptions with [`[upgrade]`](description.md#upgrade). Some upgrades skip releases, such as NATS 2.10 to 2.15,
+    so read the upstream upgrade notes before you report a bug.
     """
 
     order: tuple[str, ...]
+    """The first of these nodes that still has the old version is upgraded."""
     end: Literal["kill", "stop"] = "kill"
+    """`kill` sends SIGKILL. `stop` sends SIGTERM first, and waits for about ten seconds."""
     back: bool = False
+    """Whether to downgrade the first node that has the new version instead.
+
+    Built-in systems allow that if the versions differ only in the patch number.
+    """
 
     def __post_init__(self) -> None:
         if not self.order:

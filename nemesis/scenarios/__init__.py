@@ -41,58 +41,90 @@ Failovers = Annotated[float, msgspec.Meta(gt=0, le=1000)]
 
 
 class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [scenario] table of a scenario file: the bug to provoke, and the requirements.
-
-    docs/reference/scenarios.md has the keys that users need. These place a built-in scenario in the suite.
-
-    Attributes:
-        runs: how many of the `workloads` the suite runs.
-        also: more traits or workloads that can detect the mistake. The suite runs each, except on a general store.
-        consensus: whether it is about a leader or a replicated log. The suite then skips it for stateless or
-            leaderless replicas over a shared service.
-        suite: False if even the full suite leaves it out.
-        own_primitives: the suite runs it only for users' primitives, and for those in each short suite.
-        short_suite: the traits or workloads with which each short suite runs it. A system that has none of them gets
-            the best one that it has.
-        suite_s: its time limit in the suite, unless the user sets one.
-        suite_rate: its rate in the suite, unless the user sets one.
-        earlier_options: what earlier releases played in place of `options`. Their stored runs and cases keep it.
-        few_conditions: replaces `conditions` for a general store.
-        plays: its episodes, by their names in over_store.py.
-        both_sides: in these episodes, scripts ask both the old leader and its successor.
-    """
+    """The table `[scenario]`: the bug to provoke, and what that needs."""
 
     mistake: str
+    """The mistake that the scenario looks for."""
     reaches: str
+    """The situation that it aims for."""
     workloads: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] = ("register",)
+    """The workloads that can detect the mistake, or [groups](#groups-of-workloads) of them, best first.
+
+    `kingslayer run` uses the first one that the system has. By default `register`.
+    """
     runs: Annotated[int, msgspec.Meta(ge=1)] = 1
+    """For a built-in scenario: how many of the `workloads` the suite runs."""
     new_leaders: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """How many elections must be won during one episode."""
     rest: Failovers = 1.0
+    """The pause between two episodes, in failovers."""
     op_timeout: Failovers | None = None
+    """The clients' timeout, in failovers; at least 0.25 s on real nodes. A non-default `--op-timeout` overrides it."""
     least_failover_s: Annotated[float, msgspec.Meta(ge=0, le=3600)] = 0.0
+    """A lower bound on the length of a failover. Use it if faults must outlast the workload's leases."""
     also: tuple[str, ...] = ()
+    """For a built-in scenario: more workloads that the suite runs, except on [a key-value
+    store](#which-scenarios-your-server-gets).
+    """
     nodes_min: Annotated[int, msgspec.Meta(ge=1)] = NODES_FOR_FAILOVER
+    """The smallest cluster. With fewer than three nodes, a node has several roles, and `new_leaders` does not apply."""
     services: bool = False
+    """Whether it is only for nodes that share a service, such as a database."""
     consensus: bool = False
+    """Whether it is about a leader or a replicated log.
+
+    The suite then skips it for stateless or leaderless nodes over a shared service.
+    """
     optional_line: bool = False
+    """Whether a fault that waits in vain for a log line is injected at `until`."""
     episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
+    """The number of episodes in a run without `--time-limit`."""
     suite: bool = True
+    """For a built-in scenario: `false` if even the full suite leaves it out."""
     own_primitives: bool = False
+    """For a built-in scenario: whether the suite runs it only for users' own operations, and for the group `core`."""
     short_suite: tuple[str, ...] = ()
+    """For a built-in scenario: the workloads with which the short suite runs it.
+
+    A system that has none of them gets the best one that it has.
+    """
     options: dict[str, str] = {}
+    """Options for the workloads that have them, such as `{ witnesses = "yes" }`."""
     earlier_options: dict[str, str] = {}
+    """For a built-in scenario: the `options` of stored runs and cases from before these changed."""
     suite_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    """For a built-in scenario: its time limit in the suite, unless the user sets one."""
     suite_rate: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    """For a built-in scenario: its rate in the suite, unless the user sets one."""
     even: bool = False
+    """Whether it needs an even number of nodes."""
     small: bool = True
+    """`false` if the system keeps its usual settings, instead of its `small` ones."""
     in_seconds: bool = False
+    """Whether `rest` and the times of its faults are seconds instead of failovers."""
     failover: bool = False
+    """Whether each wait for a write must get one.
+
+    The wait then lasts long enough to prove an [outage](../anomalies/outage.md).
+    """
     waits: bool = False
+    """Whether each fault waits for the recovery from the one before, so that it meets new
+    [scripts](workloads.md#a-fault-as-a-step). Otherwise each episode does.
+    """
     always: str = ""
+    """The conditions that each episode has unless it names others. The scenario needs their faults."""
     conditions: tuple[str, ...] = ()
+    """The [conditions](#conditions) of each episode, as in `["minority+long", "paused+ahead"]`.
+
+    The seed chooses among words that a vertical bar joins. If the scenario also has `[[fault]]` tables, it plays those
+    unless the run asks for conditions.
+    """
     few_conditions: tuple[str, ...] = ()
+    """For a built-in scenario: replaces `conditions` on a general store."""
     plays: tuple[str, ...] = ()
+    """With `services`, in place of faults: episodes of `nemesis/scenarios/over_store.py`, such as `cut-off-leader`."""
     both_sides: bool = False
+    """Whether scripts ask both the old leader and its successor in these episodes."""
 
     def nodes_near(self, count: int) -> int:
         """Return `count`, or a nearby even node count if the scenario needs one: 3 and 5 both become 4.
@@ -116,11 +148,24 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
 
 
 class ScenarioFault(FaultTable, frozen=True):
-    """A table [[fault]] of a scenario. Its times are multiples of the cluster's failover time."""
+    """A table `[[fault]]` of a scenario has the keys of [a schedule's](schedules.md#faults-at-a-fixed-time), but its
+    times are in failovers.
+
+    To give a parameter in failovers too, drop `_ms` from its name, as in `hold`. Packet delays, and the `hold` of
+    `disk`, `crash-point` and `function-point`, are clamped to the allowed range. A fault that waits for an event
+    (`when`) must also have `until`.
+    """
 
     delay: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    """The time from that event to the fault."""
     optional: bool = False
+    """Whether the fault is left out if the system cannot have it. The verdict then lists it as not applicable."""
     sweep: dict[str, Annotated[list[Any], msgspec.Meta(min_length=1)]] = msgspec.field(default_factory=dict)
+    """Values for parameters, as in `{ nth = [1, 2, 3], after = [false, true] }`.
+
+    Each episode takes another combination, in an order that the seed chooses. It may take a longer `--time-limit`, or
+    several seeds, to cover them all.
+    """
 
 
 class Scenario(

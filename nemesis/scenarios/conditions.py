@@ -25,23 +25,58 @@ CANDIDATES: Final = 30
 
 
 class Conditions(NamedTuple):
-    """The conditions of one episode. An empty string switches one off.
-
-    docs/reference/scenarios.md explains each word.
-    """
+    """The conditions of one episode. An empty string switches one off."""
 
     target: str = ""
+    """The node that the episode is about, or [a walk](#the-quorum-walk)."""
     shape: str = ""
+    """How the target is away: cut off alone or with a minority, deaf, or after SIGSTOP, SIGKILL or SIGTERM.
+
+    With `abandoned`, all others are dead, and return to it.
+    """
     length: str = ""
+    """It returns before a failover, at the first write that the others acknowledge, or a time to live and two seconds
+    later. By default, it returns a little after that write.
+    """
     clocks: str = ""
+    """Meanwhile, the other clocks are an hour ahead of the target's, or behind it."""
     size: str = ""
+    """Meanwhile, the state [grows](faults.md#grow) by 3 MiB.
+
+    The next episode waits until every replica has caught up, and clients have asked for the newest items.
+    """
     disk: str = ""
+    """The other nodes flush slowly.
+
+    Or first the disk of the leader, or of all followers, [fails and recovers](faults.md#disk). Or one write fails on
+    each node, and all restart later.
+    """
     members: str = ""
+    """One node or a minority [leaves](faults.md#membership), and joins again.
+
+    With `runs-on`, it keeps its data and runs in between. With `rejoins`, it is restarted while it joins. With
+    `interrupted`, the leader is killed or cut off during the removal. If a join into a large state takes over 5 s, the
+    clients wait for it.
+    """
     admin: str = ""
+    """Meanwhile, the leadership is to move to a follower, which may be away, or the old leader is to
+    [compact](faults.md#admin).
+    """
     catch_up: str = ""
+    """The target returns over slow links and is killed twice.
+
+    Or it returns with a slow disk and is cut off again. Or the leader changes twice during its catch-up, and an old
+    leader first collects a long uncommitted log.
+    """
     files: str = ""
+    """Nodes are killed at [one site after the other](#crash-sites), and a returning target at those of its catch-up."""
     ending: str = ""
+    """Partitions leave the target as the only node that can lead.
+
+    Or all nodes restart, together or with the target first or last.
+    """
     scale: str = ""
+    """The seed draws the sizes, offsets and lengths of the other conditions."""
 
     def __str__(self) -> str:
         return "+".join(filter(None, self))

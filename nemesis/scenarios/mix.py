@@ -26,16 +26,18 @@ OPENING_SHARE: Final = 0.7
 
 
 class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """One kind of fault that a scenario's [mix] table may inject at random.
-
-    Its duration range is `lasts`, in multiples of the failover time, or `lasts_s`.
-    """
+    """One kind of fault that a mix may inject."""
 
     kind: str
+    """Its family."""
     weight: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
+    """How often it is drawn, compared with the others."""
     lasts: tuple[Time, Time] | None = None
+    """Its shortest and longest duration, in failovers."""
     lasts_s: tuple[Time, Time] | None = None
+    """The same in seconds, in place of `lasts`."""
     params: dict[str, Any] = {}
+    """Its fixed parameters. The seed draws the others."""
 
     def __post_init__(self) -> None:
         if (self.lasts is None) == (self.lasts_s is None):
@@ -51,16 +53,24 @@ class MixedFault(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
 
 
 class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [mix] table of a scenario file, which adds short, random, overlapping faults.
-
-    See docs/reference/scenarios.md.
-    """
+    """The table `[mix]` adds a burst of short, random, overlapping faults to each episode, as in `dense`."""
 
     seconds: Time
+    """The length of a burst. It lasts for at least two failovers."""
     interval_s: Annotated[float, msgspec.Meta(ge=INTERVAL_S_MIN, le=1000)]
+    """The time from the start of one fault to the next."""
     overlap: Annotated[int, msgspec.Meta(ge=1, le=10)]
+    """The most faults that are active at once."""
     faults: Annotated[list[MixedFault], msgspec.Meta(min_length=1)]
+    """The faults to draw from.
+
+    A fault is not drawn while it conflicts with an active one. Families that the episode has not had yet come first.
+    """
     swarm: bool = False
+    """Whether each run draws a random subset of these families and of your own faults, as the scenario `swarm` does.
+
+    With all at once, one loud bug would end each run. A subset always has `kill`, `partition` or `pause`.
+    """
 
 
 def subset_of(mix: Mix, missing: Collection[str], random: Random) -> Mix:

@@ -40,11 +40,14 @@ RATES: Final = (0.15, 0.4, 0.8)
 
 
 class Walk(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The [walk] table of a scenario file. See docs/reference/scenarios.md."""
+    """The table `[walk]` replaces all faults by [a quorum walk](#the-quorum-walk)."""
 
     steps: Annotated[tuple[Annotated[int, msgspec.Meta(ge=4, le=100)], ...], msgspec.Meta(min_length=1)]
+    """The number of majorities in each episode. The last number repeats."""
     faults: tuple[Kind, ...] = ()
+    """Which of `packets`, `disk`, `power`, `kill` and `pause` accompany the partitions."""
     enough_leaders: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """After this many changes of leader, a run without a time limit ends before the scenario's `episodes` are over."""
 
 
 def walk_episodes(walk: Walk, nodes: Sequence[str], random: Random) -> Iterator[list[Table]]:

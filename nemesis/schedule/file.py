@@ -46,7 +46,7 @@ def load(path: Path, nodes: Sequence[str]) -> Schedule:
         UsageError: the file cannot be read, or a step is not possible. The message names the file and the mistake.
     """
     schedule = read_json(
-        path, _Schedule, "give the schedule.json of a stored run; `kingslayer docs commands` shows the format"
+        path, _Schedule, "give the schedule.json of a stored run; `kingslayer docs events` shows the format"
     )
     check_count(len(schedule.steps))
     steps = sorted(schedule.steps, key=lambda step: step.start_s)

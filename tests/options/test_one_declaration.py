@@ -15,9 +15,7 @@ from kingslayer.harness.cli import run
 from kingslayer.harness.findings.cases import read_case
 from kingslayer.harness.subjects.cluster.configure import read_options
 from kingslayer.options.config import OPTIONS, RunConfig
-from kingslayer.options.option import Option
 from tests.regression_cases import written
-from tests.source import ROOT
 
 VALUES = {"nodes": 3, "time_limit": 7.5, "concurrency": 6, "rate": 40.0, "op_timeout": 8.0, "client_processes": 2}
 VALUES |= {"stretch": 2}
@@ -32,17 +30,6 @@ def test_commands_have_every_flag(command: click.Command, lacks: set[str]) -> No
     """A campaign plans the faults of each row, so it takes no schedule."""
     flags = {flag for each in command.params for flag in each.opts}
     assert {option.flag for option in OPTIONS.values()} - flags == lacks
-
-
-def option_row(option: Option) -> str:
-    """Return the row of an option in the reference."""
-    default = option.by_default or (option.texts(option.default)[0] if option.default else "")
-    return f"| `{option.key}` | {default} | {option.help} |"
-
-
-def test_the_reference_has_each_option() -> None:
-    lines = (ROOT / "docs/reference/commands.md").read_text().splitlines()
-    assert [row for row in map(option_row, OPTIONS.values()) if row not in lines] == []
 
 
 def test_a_night_means_what_the_flags_mean() -> None:

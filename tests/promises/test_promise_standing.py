@@ -1,7 +1,5 @@
 """How a promise stands after some runs, and the manual's list of promises."""
 
-from itertools import groupby
-
 import pytest
 from msgspec.structs import replace
 
@@ -18,7 +16,6 @@ from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings, times_tested
-from tests.source import ROOT
 
 READS = checks.passed("linearizable", reads_after_a_write=7)
 NOT_OF_CLUSTERS = {
@@ -210,27 +207,6 @@ def test_the_table_has_each_kind_of_a_cluster():
     """Its names are unique, too."""
     assert kinds().keys() - {kind for row in promise_table() for kind in row.broken_by} <= NOT_OF_CLUSTERS
     assert len({row.name for row in promise_table()}) == len(promise_table())
-
-
-def manual_lines():
-    for workloads, rows in groupby(promise_table(), lambda row: row.workloads):
-        yield f"\n### {', '.join(workloads) or 'Every workload'}\n"
-        yield "| name | promise | needs | the situation that tests it |\n|---|---|---|---|"
-        for row in rows:
-            mark = r" \*" if row.is_discovered else ""
-            needs = ", ".join([*row.needs, *(condition.fact for condition in row.testable_with)])
-            yield f"| `{row.name}` | {row.sentence}{mark} | {needs} | {row.situation} |"
-
-
-@pytest.mark.syrupy_snapshot
-def test_the_manual_lists_each_promise(request):
-    """`make wording` writes the list into the page."""
-    page = ROOT / "docs/reference/promises.md"
-    head, marker, _ = page.read_text().partition("-->\n")
-    wanted = head + marker + "\n".join(manual_lines()) + "\n"
-    if request.config.getoption("--snapshot-update", False):
-        page.write_text(wanted)
-    assert page.read_text() == wanted
 
 
 def test_a_failover_with_partial_service_is_no_evidence_of_availability():

@@ -9,19 +9,18 @@ from typing import get_args
 import msgspec
 import pytest
 
-from kingslayer import Cause, Workers, workloads
+from kingslayer import Cause, Workers
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.subjects.cluster.registry import find_system
-from kingslayer.history.op import is_no_client
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.family import Resource
 from tests.source import ROOT
 
-LISTED_ELSEWHERE = {"bug", "consistency"}
+LISTED_ELSEWHERE = {"bug"}
 """Options whose values have a page of their own."""
 
 
@@ -55,11 +54,10 @@ def test_the_table_of_overlaps_is_what_the_families_hold():
     }
 
 
-def test_the_options_of_systems_and_workloads_have_their_values_and_defaults():
+def test_the_options_of_systems_have_their_values_and_defaults():
     """Each option of each owner has a row, which names every value, and the default first."""
     owners = {name: info_of(find_system(name)("", {})).options for name in SYSTEMS}
-    owners |= {name: workloads.find(name)({}).options for name in workloads.WORKLOADS}
-    rows = table("reference/commands.md", "Options of systems and workloads") + table("reference/systems.md", "Options")
+    rows = table("reference/systems.md", "Options")
     stated = {(owner, quoted(name)[0]): quoted(text) for name, of, text in rows for owner in words(of) & owners.keys()}
     declared = {(owner, name): values for owner, options in owners.items() for name, values in options.items()}
     assert stated.keys() == declared.keys()
@@ -87,11 +85,8 @@ def test_each_new_bug_has_a_script_without_kingslayer():
 
 
 def test_the_manual_has_the_causes_of_the_code():
-    """verdicts.md has advice for some causes, and the reference lists all."""
+    """verdicts.md has advice for some causes."""
     assert {quoted(row[0])[0] for row in table("guides/verdicts.md", "I got ERROR or UNKNOWN")} < {*Cause}
-    assert [
-        cause for cause in Cause if f"\n| `{cause}` |" not in (ROOT / "docs/reference/commands.md").read_text()
-    ] == []
 
 
 def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:
@@ -126,15 +121,6 @@ def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column,
             assert text in re.findall(r"[\w.-]+", row[column]), name
             compared += 1
     assert compared >= 2
-
-
-def test_no_event_of_the_harness_is_read_as_a_client_operation():
-    """Otherwise `kingslayer check` refuses the history.jsonl of a run that has this event."""
-    table = (ROOT / "docs/reference/events.md").read_text().partition("| process | `f` |")[2].partition("\n\n")[0]
-    rows = [[re.findall("`(.+?)`", cell) for cell in line.split("|")[1:3]] for line in table.splitlines()[2:]]
-    events = [(process, f) for processes, fs in rows for process in processes for f in fs]
-    assert ("run", "compared") in events
-    assert [event for event in events if not is_no_client(*event)] == []
 
 
 def test_pytest_in_a_described_example_tests_that_example():

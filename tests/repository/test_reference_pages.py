@@ -5,8 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from benchmarks.manual import key_tables, reference, texts
+from benchmarks.manual import fault_tables, key_tables, reference, stored_tables, texts
 from kingslayer.clusters.systems.described.keys import LeaseTable
+from kingslayer.harness.cli.lists import parameters_of
+from kingslayer.history import op
 from tests.source import ROOT
 
 
@@ -22,3 +24,17 @@ def test_a_key_without_a_text_stops_the_generation() -> None:
     assert "`ttl_s`" in key_tables.keys(LeaseTable)
     with pytest.raises(texts.MissingText, match="colour"):
         key_tables.keys(longer)
+
+
+def test_the_table_of_events_has_those_that_are_not_from_clients() -> None:
+    """Otherwise `kingslayer check` refuses the history.jsonl of a run that has the event, or the page lacks it."""
+    events = stored_tables.events()
+    assert [event for event in events for process in event.processes if not op.is_no_client(process, event.f)] == []
+    assert {event.f for event in events} == {op.INJECT, op.HEAL, op.AWAIT, op.ASSERT, *op._OF_RUN, *op._OF_NODES}
+
+
+def test_each_parameter_that_the_command_lists_is_on_the_page() -> None:
+    """It is explained in the section of its family, or named there with a link."""
+    for family in fault_tables.built_in():
+        listed = fault_tables.parameters(family.params)
+        assert [name for name in parameters_of(family.params) if f"`{name}`" not in listed] == [], family.name

@@ -64,7 +64,10 @@ class ListClient(FacetClient):
 
 
 class AppendWorkload(RegisterWorkload):
-    """The list-append workload: half of the operations append a unique integer to a list, and half read the list."""
+    """Half of the operations append a unique integer to a list, and half read the list.
+
+    The list is stored in a register. To add an element, a client reads the list, and replaces it with one `cas`.
+    """
 
     name = "append"
     model = name

@@ -123,11 +123,9 @@ def _writes(call: Call) -> bool:
 
 
 class KeyspaceWorkload:
-    """The keyspace workload: a mix of range reads, puts, deletes and conditional writes.
+    """Clients run transactions of range reads, puts, deletes and conditional writes, as in etcd.
 
-    Args:
-        options: old_reads: "alone" adds compactions, and transactions that only read, at old revisions. "in-writes"
-            lets any transaction have such a read.
+    Every result must match what the transactions would return if they ran one by one, in the order of their revisions.
     """
 
     name = "keyspace"

@@ -55,9 +55,10 @@ class LogClient(FacetClient):
 
 
 class LogWorkload:
-    """The log workload: two thirds of the operations send a message, and one third poll.
+    """Two thirds of the operations `send` a unique message to one of a few logs, and one third `poll` from an offset.
 
-    In the final phase, each log gets one more message and is read from its start.
+    In the final phase, each log gets one more message and is read from its start. The model [kafka](models.md) judges
+    the answers.
     """
 
     name = "log"

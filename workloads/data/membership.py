@@ -160,10 +160,10 @@ class _OfRegisters:
 
 
 class MembershipWorkload:
-    """The membership workload: register operations and member queries in equal parts, while members join and leave.
+    """Clients use registers, list the members, and add and remove *spares*: members that have no server.
 
-    Args:
-        options: voting, whether the members that clients add and remove can vote ("no" or "yes").
+    Each list must be linearizable, except that a node's own list, which the operation `health` returns, may be out of
+    date. To make real nodes leave and join, add the fault [membership](faults.md#membership).
     """
 
     name = "membership"

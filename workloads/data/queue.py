@@ -233,10 +233,9 @@ class _Drain(Generator, Source):
 
 
 class QueueWorkload:
-    """The queue workload: an even mix of enqueues and dequeues, followed by a final drain of the queue.
+    """Clients `enqueue` unique values and `dequeue` them, in equal parts. At the end they drain the queue.
 
-    Args:
-        options: backlog: with "none", only a fifth of the operations enqueue, so the queue often becomes empty.
+    A value is lost if it is still missing once the queue has been empty for five seconds plus its redelivery time.
     """
 
     name = "queue"

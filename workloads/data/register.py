@@ -192,14 +192,10 @@ class _WithDeletions(Generator):
 
 
 class RegisterWorkload:
-    """The register workload: half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
+    """Half of the operations are reads, a quarter writes, and a quarter compare-and-sets.
 
-    A few clients share a key. After OPS_PER_KEY operations they go on to the next one.
-
-    Args:
-        options: cas: with "no", half of the operations are writes, and there is no compare-and-set.
-            witnesses: with "yes", clients write fresh keys and read the newest one; see witnesses.py.
-            asks_again: with "yes", such a client reads the key of a write that has an unknown outcome.
+    Clients also delete keys, if the system can. A few clients share a key for a while, and then go on to the next one.
+    The model [cas-register](models.md) judges the answers.
     """
 
     name = "register"

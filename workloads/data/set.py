@@ -8,7 +8,7 @@ from kingslayer.workloads.workload import Traits
 
 
 class SetWorkload(AppendWorkload):
-    """The set workload: half of the operations add a unique integer to a set, and half read the set."""
+    """Half of the operations add a unique integer to a set, and half read the set, which is stored as in `append`."""
 
     name = "set"
     model = name

@@ -63,10 +63,9 @@ def _writes(call: Call) -> bool:
 
 
 class TxnAppendWorkload:
-    """List-append transactions: half of the micro-operations append a unique element, and half read a list.
+    """As in Elle, a transaction has one to four parts. Half of them append a unique element, and half read a list.
 
-    Args:
-        options: consistency, the level that the system promises.
+    This detects more anomalies than `txn-register`, because each read of a list reveals the order of the writes.
     """
 
     name = "txn-append"
@@ -134,7 +133,7 @@ class TxnAppendWorkload:
 
 
 class TxnRegisterWorkload(TxnAppendWorkload):
-    """Read-write transactions: half of the micro-operations write a unique value, and half read."""
+    """As `txn-append`, but half of the parts write a unique value, and half read."""
 
     name = "txn-register"
     summary = "transactions write several registers and read them; they must be strictly serializable"
@@ -161,7 +160,10 @@ class BankClient(TransactionClient):
 
 
 class BankWorkload:
-    """The bank workload: half of the operations transfer money between two accounts, and half read all balances."""
+    """`transfer` moves money between five accounts, with the value `[from, to, amount]`.
+
+    `read` returns all balances.
+    """
 
     name = "bank"
     summary = "transactions move money between accounts; every read must see the same total"

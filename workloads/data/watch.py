@@ -299,13 +299,11 @@ def _some_key(random: Random) -> str:
 
 
 class WatchWorkload:
-    """The watch workload: about half of the operations write unique values, and half are watches.
+    """Writers put and delete keys, and sometimes compact. Other clients watch a prefix from a past or future revision.
 
-    Args:
-        options: compactions: with "newest", writes come in bursts. After each one, a compaction keeps only the newest
-            revision, and nobody writes for a while. progress: with "yes", watches ask for progress notifications.
-            watches: with "long", a few watches outlast the faults, all other clients write, and nothing is compacted.
-            With "slow", a few watches stop reading for seconds, so that the server must hold their changes back.
+    A watch may lag behind, but must skip no change, and the final watches must reach the newest one. About half of the
+    compactions aim at the revision of a deletion. After each, one watch of each prefix starts at the oldest revision
+    that remains. For a service without past changes or without values, the verdict says what could not be checked.
     """
 
     name = "watch"

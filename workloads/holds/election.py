@@ -122,10 +122,9 @@ class ElectionClient(HoldingClient):
 
 
 class ElectionWorkload(HoldingWorkload):
-    """The election workload: each client repeatedly picks an election, and either observes it or campaigns in it.
+    """Clients observe a few independent elections, or run for leader in them.
 
-    Args:
-        options: ttl_s, the time to live of a leadership in seconds.
+    A leader behaves like the holder of a lock, and uses its term as the fencing token.
     """
 
     name = "election"

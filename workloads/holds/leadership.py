@@ -34,7 +34,10 @@ class LeadershipClient(FacetClient):
 
 
 class LeadershipWorkload:
-    """The leadership workload. Its operations pace the faults; the checkers of leaders read the nodes' statuses."""
+    """Clients change nothing. Their operations pace the faults, and the checkers read the nodes' statuses and logs.
+
+    It is the only workload of [a server that only elects a leader](description.md#servers-that-only-elect-a-leader).
+    """
 
     name = NAME
     summary = "clients look for the node that leads; a successor must come, and a term has one leader"

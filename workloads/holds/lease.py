@@ -132,7 +132,9 @@ def _key(name: str) -> str:
 
 
 class LeaseWorkload:
-    """Keeps a few leases active, which all clients renew until they are revoked or left to expire."""
+    """Clients renew, revoke and abandon a few shared leases with a TTL of 2 s, and read the key that is attached to
+    each.
+    """
 
     name = "lease"
     summary = "clients keep leases alive through any node; a key must exist as long as its lease, and no longer"

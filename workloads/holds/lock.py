@@ -125,12 +125,12 @@ class LockClient(HoldingClient):
 
 
 class LockWorkload(HoldingWorkload):
-    """The lock workload: each client repeatedly acquires a random lock, and writes to the resource that it protects.
+    """Many clients compete for a few locks. A holder releases its lock, extends it, overstays, abandons it, or freezes.
 
-    Args:
-        options: ttl_s, the longest time to live in seconds. Clients also request 1/3 and 2/3 of it.
-            hot_keys, the number of extra locks that a client holds for just one write.
-            final_expiry, whether a description that does not mention this promise makes it.
+    While the holder's own clock says that it has the lock, it writes to two resources outside the system under test.
+    One accepts every write, and the other checks the fencing token. No TTL can prevent a frozen client from writing
+    after the next holder has written. So the verdict stays valid, with the note *unsafe*, or *unsafe but fenced* if the
+    token check refused every such write. With the fault `freeze`, set `--op-timeout` higher than the TTL.
     """
 
     name = "lock"

@@ -20,14 +20,27 @@ LENGTHS: Final = tuple(str(factor) for factor in range(1, 9))
 
 
 class Mode(StrEnum):
-    """The values of the option `cycles`; see docs/reference/workloads.md."""
+    """The values of the option `cycles`."""
 
     NO = "no"
+    """No scripts. This is the default with faults, unless a scenario says otherwise."""
     SOME = "some"
+    """[Life cycles](#life-cycles), after 5 s of usual load.
+
+    This is the default without faults. Unless you set a time limit, the run lasts until each was played.
+    """
     ALL = "all"
+    """Life cycles, as in the suite's `test_life_cycles`.
+
+    Without faults, the run is UNKNOWN if one was not played, except for *about to expire*, *long expired* and *taken
+    again*.
+    """
     RACES = "races"
+    """[Races, reuse and crowds](#races-reuse-and-crowds), as in the suite's `test_races`."""
     FAULTS = "faults"
+    """Scripts [across each fault](#a-fault-as-a-step). A crash comes without other load."""
     FAULTS_UNDER_LOAD = "faults-under-load"
+    """The same, but half of the clients keep up the usual load, and no script crosses two faults."""
 
 
 AWAITED: Final = (Mode.ALL, Mode.RACES)

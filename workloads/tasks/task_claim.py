@@ -330,13 +330,10 @@ def _worker_name(context: Context) -> str:
 
 
 class TaskClaimWorkload:
-    """The task queue workload: workers submit tasks, claim them, and complete or fail them.
+    """Workers submit and claim tasks, and then complete, fail, hand over, steal or abandon them.
 
-    In the final phase they finish every acknowledged task, and read its status.
-
-    Args:
-        options: timeout, how long a claim is valid in seconds.
-            asks_again: with "yes", a worker asks about a task after a change with an unknown outcome.
+    In the final phase they finish every acknowledged task and read its status, which finds [lost
+    tasks](features.md#when-a-task-is-lost).
     """
 
     name = "task-claim"

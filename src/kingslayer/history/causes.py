@@ -54,8 +54,8 @@ class Problem(msgspec.Struct, frozen=True, omit_defaults=True):
     """One reason why a run is an error.
 
     Attributes:
-        cause: for programs.
-        message: for people.
+        cause: its cause, for programs.
+        message: what happened, for people.
         family: the family of the fault that the problem is about; empty if it is about none.
     """
 

@@ -32,11 +32,13 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True):
     """One check of a history. Create it with one of the functions below: each requires the evidence for its result.
 
     Attributes:
+        name: the name of the check.
+        result: `passed`, `failed`, `excused`, `not checked` or `not applicable`.
         why: the reason for any result but "passed".
         counts: what a passed check has looked at, such as {"replicas": 5}.
         faults: the numbers of the earlier faults that excuse what the check saw.
         cause: why it was not checked, for programs.
-        required: False if the verdict only mentions that the check was not done, and can still be valid.
+        required: `false` if the verdict only says "not fully checked", and can still be valid.
     """
 
     name: str

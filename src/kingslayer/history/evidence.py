@@ -16,8 +16,10 @@ class Evidence(msgspec.Struct, frozen=True, omit_defaults=True):
     """How many answers kept one promise under one fault family.
 
     Attributes:
+        times: the number of answers.
         example: one such answer, with the state that it tested and the fault, as sentences in the order of time.
-        from_s, to_s: the part of the run that has the example.
+        from_s: when the example begins.
+        to_s: when it ends.
         faults: the numbers of the faults under which the answers count.
     """
 

@@ -310,6 +310,6 @@ def _raise_malformed(data: bytes, start: int, path: Path) -> None:
         except _MALFORMED as error:
             message = f"{path}:{number}: this line is not a valid history event: {error}"
             raise HistoryError(
-                message, "`kingslayer docs commands` shows the format; all earlier lines are intact"
+                message, "`kingslayer docs events` shows the format; all earlier lines are intact"
             ) from error
     raise AssertionError("a chunk of the history failed to decode, although each of its lines decodes on its own")

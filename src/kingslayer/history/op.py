@@ -20,97 +20,142 @@ FOREIGN_NEMESIS = ":nemesis"
 """The nemesis in histories of other tools. What its events mean is not known."""
 
 INJECT = "inject"
+"""Event of `nemesis`: a fault begins.
+
+`key` is its number, and `value` has its kind, parameters, effects and evidence. `ok`: it is verified. `fail`: it was
+certainly not injected.
+"""
 HEAL = "heal"
+"""Event of `nemesis`: the fault with the number in `key` ends. `ok`: it is verified to be gone."""
 AWAIT = "await"
-"""`f` of the nemesis's events. Their key is the number of the fault. `await` waits for the moment of an aimed fault."""
+"""Event of `nemesis`: a fault waits for [an event](schedules.md#faults-at-a-certain-event).
+
+`ok`: `node` is where it was seen, and `said` is what was seen. `fail`: it did not happen in time. A wait for a write
+says whether it was `served`, and lists as `unserved` the workloads of a shared cluster that had none.
+"""
 
 STATUS = "status"
-"""`f` of the events with a node's role, term and leader. Their process is `status:<node>`."""
+"""Event of `status:n1`: the status that a node reports: `{"role", "term", "leader", "revision", "atomic"}`."""
 
 RUN = "run"
 """The process whose events are about the run itself."""
 
 FINAL = "final"
-"""`f` of the last phase, after all faults are healed. The invocation names the nodes that do not serve; ok ends it."""
+"""Event of `run`: the final phase, after all faults are healed.
+
+`late` lists the nodes that have not recovered. If all are late, the run is an error. `timeout_s` is the timeout of the
+final operations. `ok` ends the phase, and has `cut_off` if its time ran out.
+"""
 
 GUESS = "guessed-leader"
-"""`f` of the event that says that its node seems to be a new leader. It never proves an anomaly."""
+"""Event of `run`: `node` [seems to be a new leader](scenarios.md#how-the-leader-is-found).
+
+That never proves an anomaly.
+"""
 
 TURN = "turn"
-"""`f` of the event that names the node that a scenario targets if the leader is unknown. Its key is the episode."""
+"""Event of `run`: `node` stands in for an unknown leader in the episode `key`."""
 
 WAIT = "wait"
-"""`f` of the event that says that the run has waited in vain for the cluster to make progress."""
+"""Event of `run`: the run has waited in vain for progress: `{"what", "waited_s", "machine"}`."""
 
 TTL_LIMIT = "ttl-limit"
-"""`f` of the event that gives a server's hidden limit on the time to live; see checkers/ttl_limit.py."""
+"""Event of `run`: [a hidden limit](features.md#a-hidden-limit-on-the-time-to-live): holds of `asked_s` have ended after
+`limit_s`.
+"""
 
 DOUBT = "doubt"
-"""`f` of the events that say what the description leaves open about the set-up; see doubts.py."""
+"""Event of `run`: something that the description [leaves open](description.md#which-compose-services-run) about its
+compose file.
+"""
 
 SCRIPT = "script"
-"""`f` of the events that say which script was played on their key, and the option that gives one; see scripts.py."""
+"""Event of `run`: the `lines` of the [script](workloads.md#scripts) on this key or task, or the option that gives one.
+
+`bounds` has the index of the event at which each line began, and `gap` says why it was not played to its end.
+"""
 
 CANARY = "canary"
-"""`f` of the events about state that is stored before a fault and read back after it. Their process is
-`canary:<node>`."""
+"""Event of `canary:n1`: state was stored before a fault, or read back after it: `{"what", "state"}`."""
 
 SEARCHED = "searched"
-"""`f` of the events that say that a whole log, their key, was searched for alarms; with the type `info`, why it was
-not. Their process is `searched:<node>`."""
+"""Event of `searched:n1`: the log in `key` was searched for panics and the like:
+`{"size", "unreadable", "cut_off", "notes"}`. `info`: it could not be read.
+"""
 
 WORKERS = "workers"
-"""`f` of the first event of a run that tests a library. Then the `node` of an operation names the worker."""
+"""Event of `run`: the first event of a run that tests a library. The `node` of an operation then names a worker."""
 
 WATCHED = "watched"
-"""`f` of the event that ends the observation of a periodic job. All firings before it were recorded."""
+"""Event of `run`: every firing of a periodic job was recorded up to this moment."""
 
 SERVES = "serves"
-"""`f` of the run's events that say whether all nodes of the server's cluster serve, whenever that has changed."""
+"""Event of `run`: whether all nodes of a library's server cluster serve, whenever that has changed."""
 
 NEVER_HIT = "never-hit"
-"""`f` of the event whose value lists the places in the library's code that no fault has hit, the rarest first."""
+"""Event of `run`: the places in a library's code that no fault has hit, the rarest first."""
 
 END = "end"
-"""`f` of the last event of a run. `ok`: the run came to its end. `info`: a signal stopped it. `fail`: a part of the
-harness or of the user's code failed, `error` says which, and the value has the `cause`. If this event is missing,
-the harness was killed."""
+"""Event of `run`: the last event.
+
+`ok`: all phases were done. `info`: a signal stopped the run. `fail`: a part of kingslayer or of the user's code failed,
+`error` says which, and `value` has the `cause`. If this event is missing, kingslayer was killed.
+"""
 
 DIGEST = "digest"
-"""`f` of the events with a digest of a node's data. Their process is `digest:<node>`. Without a key, the node was asked
-after the clients were done. The key "asked" or "logged" marks a difference that was found during the run."""
+"""Event of `digest:n1`: a checksum of a node's data: `{"at", "digest"}`.
+
+Without a key, the node was asked after the clients were done. The key `asked` or `logged` marks a difference that was
+found during the run.
+"""
 
 COMPARED = "compared"
-"""`f` of the event that counts, by node, the digests that agreed with another node's during the run."""
+"""Event of `run`: by node, how many of its digests agreed with another node's during the run."""
 
 APPLIED = "applied"
-"""`f` of the events with a node's applied index, if no status has it. Their process is `applied:<node>`."""
+"""Event of `applied:n1`: the applied index of a node whose status has none."""
 
 CATCH_UP = "catch-up"
-"""`f` of the waits for a replica while the clients are stopped. Their process is `catch-up:<node>`."""
+"""Event of `catch-up:n1`: the end of a wait for a replica while the clients are stopped:
+`{"at", "target", "for_s", "is_stuck", "snapshots"}`.
+"""
 
 ELECTED = "elected"
-"""`f` of the events with the leader and the term in a line of a node's log. Their process is `elected:<node>`."""
+"""Event of `elected:n1`: a leader that a node has logged: `{"term", "leader", "line"}`."""
 
 WORK = "work"
-"""`f` of the events with a line of a node's log that matched `work_lines`. Their process is `work:<node>`."""
+"""Event of `work:n1`: a line that matched `work_lines`, and was logged after `since_ns`:
+`{"since_ns", "line", "lines", "shard", "jobs"}`.
+"""
 
 RESTARTED = "restarted"
-"""`f` of the events that say that the supervisor has started a node's server. Their process is `restarted:<node>`."""
+"""Event of `restarted:n1`: [the supervisor](faults.md#a-server-that-ends-by-itself) has started a server that had ended
+by itself. Checkers allow for that as for a kill.
+"""
 
 INSTALLED = "installed"
-"""`f` of the events that count the new lines of a node's log which seem to report an installed snapshot. They never
-prove an anomaly. Their process is `installed:<node>`."""
+"""Event of `installed:n1`: how many new lines of the node's log seem to report an installed snapshot.
+
+That never proves an anomaly.
+"""
 
 CONDITION = "condition"
-"""`f` of the events that compare a node's condition before and after faults. Their process is `condition:<node>`."""
+"""Event of `condition:n1`: whether a node has [traces of a fault](faults.md#rules-for-every-fault) at the end."""
 
 READY = "ready"
-"""`f` of the events that say whether a node serves: before the first fault and after the last heal. Their process is
-`ready:<node>`."""
+"""Event of `ready:n1`: whether the node serves, before the first fault and after the last heal.
+
+A `fail` after the last heal has `{"why", "state", "starts", "waited_s", "log", "member", "excuse"}`. `operation` names
+the failing step of a probe, if the node answers others.
+"""
 
 ENDED = "ended"
-"""`f` of the events about a server that ended although the harness did not end it. Their process is `ended:<node>`."""
+"""Event of `ended:n1`: the server exited, although kingslayer did not stop it: `{"time_ns", "code"}`.
+
+A negative code is the number of a signal. If the signal came from outside, or the whole machine was lost (`info`), the
+run is an error. `error` is its last error line, `trace` has its innermost native frames, and `exception` is what a
+simulated server raised.
+"""
 
 JOBS = "jobs"
 """The value of the event `workers` in the run of a job queue."""
@@ -119,33 +164,43 @@ CLIENT = "client"
 """In the run of a job queue, the node that submits the jobs. All other nodes are workers."""
 
 GONE = "gone"
-"""`f` of the events about a library's worker that can do nothing any more: it was closed, or its process has ended. The
-value says when it was made, `born_ns`, and until when it certainly lived, `alive_ns`. Their process is
-`gone:<node>`."""
+"""Event of `gone:w1`: a library's worker was closed, or its process has ended.
+
+It was made at `born_ns`, and certainly lived until `alive_ns`. It `is_unheard` if the server refused all its
+connections.
+"""
 
 GROWTH = "growth"
-"""`f` of the events that say what keeps growing on an idle node, in bytes per second. Their process is
-`growth:<node>`."""
+"""Event of `growth:n1`: what kept growing on an idle node after the last heal, in bytes per second:
+`{"memory", "disk", "log"}`.
+"""
 
 STRUCK = "struck"
-"""`f` of the events about one hit of the fault `statement`. Their process is `struck:<node>`."""
+"""Event of `struck:n1`: one hit of the fault `statement`: `{"time_ns", "action", "statement", "held_ns"}`."""
 
 STALL = "stall"
-"""`f` of the events about a time in which the harness, or a node, did not run. Their process is `stall`, or
-`stall:<node>`."""
+"""Event of `stall`, `stall:n1`: kingslayer or a node did not run for more than 0.5 s, or kingslayer was delayed
+repeatedly, because the machine slept or was overloaded: `{"begin_ns", "end_ns"}`.
+"""
 
 LOG = "log"
-"""`f` of the events with a line of a node's log that matched a pattern of errors. Their process is `log:<node>`.
-The event of the type `info` lists the servers' own assertions that never held."""
+"""Event of `log:n1`: a line that no log should contain: `{"log", "pattern", "line", "at"}`.
+
+`info` lists the servers' own assertions that never held.
+"""
 
 EXCEPTION = "exception"
-"""Process and `f` of the events with an unexpected exception in the code of a system or of its clients. The value says
-`during` which call it came, and has the `traceback`. Only the first one of each kind is recorded."""
+"""Event of `exception`: the first unexpected exception of each of up to ten kinds in the code of the system or of its
+clients: `{"during", "traceback"}`. Connection errors are expected.
+"""
 
 TEST = "test"
 """The process of the events that the code of a test causes."""
 ASSERT = "assert"
-"""An assertion of the test has failed. The key is its place in the test, and `error` is its message."""
+"""Event of `test`: an assertion of an [experiment](../guides/experiment.md) failed.
+
+`key` is its line, and `error` its message.
+"""
 
 FIND_LEADER = "find-leader"
 """The poll with which a client asks a node whether it leads."""
@@ -166,7 +221,9 @@ OPEN_TIMED_OUT = "no answer in time"
 """Follows "no connection: " in the `error` if the harness gave up opening a client."""
 
 MISTAKE = "mistake"
-"""Process and `f` of the events whose `error` is a mistake in the user's code. Other events have the same `error`."""
+"""Event of `mistake`: this `error`, which other events have too, comes from a mistake in the code of the system or of
+its clients. So it is no evidence against the server.
+"""
 
 GIVES = ("write", "add", "append", "put", "enqueue", "push", "submit")
 """Operations that give a value to the system. If one succeeds, its client has learned nothing about the data."""
@@ -225,18 +282,20 @@ class Op(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unkno
     A line with an unknown field is malformed. Otherwise a read with a misspelt `value` would look like a read of null.
 
     Attributes:
-        index: number of the event, from 0. Witnesses refer to it.
-        time: nanoseconds since the start of the run, including those for which the machine slept. An invocation has the
-            time before the request was sent, and a completion the time after the reply was read. So a delay can hide an
-            anomaly, but never create one.
-        process: number of a logical client, which ends with an `info`; or the name of another process.
-        type: `fail` means that the operation certainly did not take effect. If it might have, it is `info`.
-        f: name of the operation, such as read, write or cas.
+        index: the number of the event, from 0. Witnesses refer to it.
+        time: nanoseconds since the start of the run, including those for which the machine slept (CLOCK_BOOTTIME). An
+            invocation has the time before the request was sent, and a completion the time after the reply was read. So
+            a delay can hide an anomaly, but never create one.
+        process: an integer for a client, and a name such as `nemesis` for everything else. After an `info`, a client
+            continues under a new number, because its last operation may still be under way.
+        type: `invoke`, and then `ok` (it happened), `fail` (it certainly did not) or `info` (it may have).
+        f: the name of the operation, such as `read`, `write` or `cas`.
         node: the node to which the client is connected.
-        key, value: any JSON. The value of an ok read is what was read; the value of a cas is [old, new].
-        observed: what a failed cas saw; UNSET if it saw nothing.
+        key: the object that the operation acts on, as any JSON. Null and a missing field mean the same.
+        value: its data, as any JSON. A successful read has what was read, and a `cas` has `[old, new]`.
+        observed: the value that a failed `cas` saw. Without it, a `fail` says nothing about the state.
         error: why the operation did not succeed.
-        failure: the same for programs, if the harness knows it. Read it with `failures.failure_of`.
+        failure: the kind of that error, if kingslayer knows it. Without it, checkers go by the text of `error`.
     """
 
     index: int

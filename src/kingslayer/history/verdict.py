@@ -111,18 +111,20 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         checker: name of the checker that found it.
         kind: name of the anomaly, such as "stale read".
         summary: a sentence: who saw what, when, and why that is impossible.
-        witness: indexes of the few events that prove it.
+        witness: the indexes of the few events that prove it. Negative indexes stand for initial values (`--initial`).
         key: the key on which it happened, if it is about one key.
         file: the file that holds the events; only if several files were checked together.
         cycle: if the operations depend on each other in a cycle, the steps of that cycle.
         blame: the wrong operation. Without it, that is the operation of the witness that ended last.
         holds: who certainly held what, if the proof rests on that.
-        messages: the messages that led to it, if the harness was the network.
-        logged, place: if a server has raised an alarm: its line in the log, and the function that raised it.
+        messages: in a Maelstrom test: the messages that led to it.
+        logged: for a panic or the like: the line in the server's log.
+        place: the function that logged that line.
         promise: the name of the promise that it breaks, where its kind does not tell.
-        circumstances: present in the summary of a run, if it is recorded.
+        circumstances: the requests and the faults around it.
         ttl_limit_s: the measured limit on the time to live, if that is the cause. No fault is a suspect then.
-        premise: present in the summary of a run, if it is recorded.
+        premise: [What a weaker design may do at a fault](checks.md#what-a-withdrawal-covers) that would void the proof,
+            and between which times.
     """
 
     checker: str
@@ -210,10 +212,13 @@ class OpCounts(msgspec.Struct, frozen=True):
 
 
 class FaultOutcome(msgspec.Struct, frozen=True):
-    """A fault that was injected. It is verified if it was measured to strike, and to end after its heal.
+    """A fault that was injected.
 
-    `acts_as` has the families that name what it did, if those are not just its own; see `FaultWindow.names`.
-    An own fault `is_done` if its steps succeeded, but no proof shows that it took effect.
+    Attributes:
+        kind: its family.
+        verified: whether it was measured to take effect, and to end after its heal.
+        acts_as: the families that name what it did, if those are not just its own.
+        is_done: for a fault of the user's own: its steps succeeded, but no proof shows that it took effect.
     """
 
     kind: str
@@ -226,12 +231,14 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
     """The states of the cluster that the faults of one kind met. harness/run/coverage.py defines them.
 
     Attributes:
-        verified: number of verified faults. The other numbers count among these:
-        leader, follower: hit a node with this role.
-        electing: came while no node led.
-        recovering: came while the cluster recovered from an earlier fault.
-        beside: came while another fault was active.
-        elections: were active while no node led for some time.
+        kind: the family.
+        verified: the number of its verified faults. The other fields count among these.
+        leader: those that hit a leader.
+        follower: those that hit a follower.
+        electing: those that began while no node led.
+        recovering: those that began while the cluster recovered from an earlier fault.
+        beside: those that began while another fault was active.
+        elections: those that were active while no node led for some time.
     """
 
     kind: str
@@ -260,28 +267,38 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a run or a check: verdict.json, and what --json prints.
 
     Attributes:
-        verdict: valid, invalid or unknown; or "error" if the run cannot be judged and no anomaly was found.
+        verdict: `valid`, `invalid` or `unknown`; or `error` if the run cannot be judged and no anomaly was found.
         anomalies: the anomalies that were found.
-        checks: the checks from which the verdict follows. Empty if there was no history, or they are not recorded.
-        cause: why the verdict is unknown or an error; None if it is valid or invalid, or that is not recorded.
+        ops: how many operations were invoked, and how they ended.
+        faults: the faults that were injected.
+        coverage: the states of the cluster that each fault family met. It needs nodes that report their status.
+        engine: how the history was checked.
+        proved: what holds for every operation of a valid run, in sentences.
+        seconds: the time for reading the history and for checking it.
+        seed: the seed of the run.
+        store: the folder of the run.
+        cause: why the verdict is `unknown` or `error`, for programs.
         problems: all reasons why the run cannot be judged. An invalid run may have some, too.
         error: the messages of `problems` in one line.
         shortfall: the messages of those problems that are about too few successful operations.
-        proved: what holds for every operation of a valid run, in sentences.
         reasons: why the verdict is unknown, and notes.
+        interrupted: whether a signal ended the run or its check early.
+        checks: [The checks](checks.md#the-checks) from which the verdict follows.
         errors_without_fault: the notes that quote the errors which clients got before the first fault.
-        interrupted: a signal ended the run or its check early.
-        seed, store: seed and folder of the run.
-        promises, own_promises: as in Expected; only for the run of a cluster.
-        evidence: by promise and fault family; only for the run of a cluster. Without it, only the checks count.
+        promises: for a cluster: [the promises](promises.md) that concern the run, each with the change without which it
+            cannot be tested, or an empty string.
+        own_promises: the sentence of each promise that the user has added, by name.
+        evidence: for a cluster: [the evidence](promises.md#evidence) by promise and fault family. `none` stands for the
+            time before the first fault, and `all` has the total.
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
-        statistics: message counts and latencies; present only if the harness routed the messages.
-        episodes: the conditions of each drawn episode that took place, such as "leader+paused".
-        sites: by site that the servers have reached, how many faults struck there; only if the run traced them.
+        statistics: the message counts and latencies of a Maelstrom test.
+        episodes: the [conditions](scenarios.md#conditions) of each episode that took place, such as `leader+paused`.
+        sites: the number of faults at each crash site that the servers have reached.
         is_rider: present if another run on the same cluster injected the faults. Totals count them only there.
         repeated_by: present if a test directed the run: the command that repeats that test.
-        stopped_faults: present if planned faults were not injected because a server was dead, or nothing was served.
+        stopped_faults: how many planned faults were not injected, because a server was dead or nothing was served. A
+            session does not pass if a known bug has stopped most of its faults.
     """
 
     verdict: Literal["valid", "invalid", "unknown", "error"]

@@ -311,7 +311,7 @@ class When(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
     """The moment at which a fault is injected, instead of a fixed time.
 
     Attributes:
-        moment: a name from kingslayer.nemesis.schedule.moments, such as "became leader".
+        moment: [The event](schedules.md#faults-at-a-certain-event), such as "became leader".
         pattern: regular expression for a new line in a node's log; only for the moment "log line".
         delay_ms: time from the moment to the injection.
         lasts_s: time from the injection to the heal.
@@ -336,9 +336,9 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             the length of the fault.
         params: parameters of the family, such as shape, target and nodes. Among the nodes, "leader" stands for the
             leader at the time of the injection, and "moment" for the node on which the moment was seen.
-        when: the moment at which the fault is injected; None: at `start_s`.
-        episode: if it is not 0, the nodes in `params` are ranks: n1 is the node that led when the first fault with this
-            number began, and the others follow in their usual order.
+        when: the event at which the fault is injected, instead of at `start_s`.
+        episode: steps with the same number above 0 are one episode. In their `params`, n1 is the node that led when the
+            episode began, and the others follow in their usual order.
         write_within_s: if it is not 0, the schedule waits during this fault until a new write is acknowledged, at most
             so long. A schedule with such a fault is followed in lockstep: each injection and heal waits for the earlier
             ones.
@@ -362,7 +362,9 @@ class Schedule(msgspec.Struct, frozen=True):
     """All faults of a run. It is stored as schedule.json, and `--schedule` replays it.
 
     Attributes:
-        waits: in the run of a cluster, each fault waits until the cluster has recovered from the one before.
+        steps: the faults.
+        waits: whether a fault that overlaps no earlier one [waits for the cluster](checks.md#a-run-goes-by-progress) to
+            recover.
     """
 
     steps: tuple[Step, ...] = ()
@@ -460,7 +462,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         subject: the kind of thing that was tested, such as "cluster".
         config: the configuration of the run, with all defaults filled in.
-        name, started: the run is stored in store/<name>/<started>.
+        name: the run is stored in `store/<name>/<started>`.
+        started: when the run began.
         test: the name of the test that did the run; empty if the configuration says enough.
         nodes: address of each node by its name.
         versions: the versions of kingslayer, Python, the Linux kernel, the backend and the system.
@@ -468,8 +471,9 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             subject.
         schedule: the planned faults.
         epoch_ns: CLOCK_REALTIME at time 0 of the history, to compare it with the nodes' logs.
-        expected: None if it is not recorded, as for any subject but a cluster.
-        commit, folder: the git commit of the tested checkout, if it is known, and the current folder of the run.
+        expected: for a cluster: what its history must contain. It is stored before the run, so that a gap shows.
+        commit: the git commit of the tested checkout, if it is known.
+        folder: the current folder of the run.
         shared_with: the other workloads that ran on the same cluster, under the same faults.
         own_checks: what the run's test has found afterwards.
     """

@@ -1,6 +1,6 @@
 """Limits on what users give to kingslayer. Each is far above what is usual; input past it is refused at once.
 
-The table in docs/reference/commands.md states them, and a test compares that table with this file.
+The table in docs/reference/commands.md is generated from them.
 """
 
 from __future__ import annotations

@@ -18,15 +18,24 @@ StepFunction = TypeVar("StepFunction", bound=Callable[[Any, Request], Any])
 class Trait(StrEnum):
     """A property of a primitive by which the suite chooses its tests."""
 
-    CORE = "core"  # the short suite tests each of its promises
-    SCRIPTED = "scripted"  # scripts carry its state across faults
-    EXPIRING = "expiring"  # it grants something for a time to live
-    VALUES = "values"  # clients read what others have written
-    HANDOUTS = "handouts"  # it hands something out: a hold, a task or a message
-    EXCLUSIVE = "exclusive"  # clients compete for a key
-    DELIVERIES = "deliveries"  # what one client submits, another one receives
-    CLIENT_STATE = "client state"  # each actor keeps its client, and only that client can use its grants
-    RANKED = "ranked"  # scenarios know which mistakes it can show. Without this trait, it gets every scenario
+    CORE = "core"
+    """Is in each short suite, which tests each of its promises."""
+    SCRIPTED = "scripted"
+    """Scripts carry its state across faults."""
+    EXPIRING = "expiring"
+    """Grants something for a time to live."""
+    VALUES = "values"
+    """Clients read what others have written."""
+    HANDOUTS = "handouts"
+    """Hands out a hold, a task or a message."""
+    EXCLUSIVE = "exclusive"
+    """Clients compete for a key."""
+    DELIVERIES = "deliveries"
+    """What one client submits, another one receives."""
+    CLIENT_STATE = "client state"
+    """Each actor of a script keeps its client, and only that client can use its grants."""
+    RANKED = "ranked"
+    """Scenarios know which mistakes it can show. Any other gets every scenario."""
 
 
 class Primitive:

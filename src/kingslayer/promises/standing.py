@@ -36,9 +36,13 @@ class PromiseState(StrEnum):
     """How a promise stands, the worst first."""
 
     BROKEN = "broken"
+    """A run found an [anomaly](../anomalies/README.md) that breaks it. On the page, the label opens the proof."""
     NOT_TESTED = "not tested"
+    """No run had its situation. The line names the change that would test it."""
     WITHDRAWN = "withdrawn"
+    """Your description [withdraws](#withdraw-a-promise) it."""
     HELD = "held"
+    """This many answers were [evidence](#evidence) for it, and no run broke it."""
 
 
 class PromiseRun(NamedTuple):

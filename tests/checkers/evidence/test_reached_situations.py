@@ -8,7 +8,6 @@ from kingslayer.history.op import GUESS, NEMESIS, RUN
 from kingslayer.promises import situation, situations
 from kingslayer.promises.cluster import TAKEOVERS
 from tests.checkers.histories import NO_CALL, Did, history, status
-from tests.source import ROOT
 
 NODES = ["n1", "n2", "n3"]
 NUMBERS = itertools.count()
@@ -155,17 +154,6 @@ def test_a_fault_that_no_server_has_felt_reaches_nothing():
 def test_a_slow_successor_must_answer_about_its_backlog(requests):
     slow_disk = fault("disk", 1, 10, ["slows-disk"])
     assert situations.slow_successor_asked.name not in counts([*FAILOVER, slow_disk, *requests])
-
-
-def test_the_manual_lists_each_situation(request):
-    """`make wording` writes the table into the page."""
-    page = ROOT / "docs/reference/scenarios.md"
-    head, title, rest = page.read_text().partition("| situation | scenario | needs |\n|---|---|---|\n")
-    rows = "".join(f"| {row.sentence} | `{row.scenario}` | {row.needs} |\n" for row in situations.ROWS)
-    wanted = head + title + rows + "\n" + rest.partition("\n\n")[2]
-    if request.config.getoption("--snapshot-update", False):
-        page.write_text(wanted)
-    assert page.read_text() == wanted
 
 
 def with_part(situation, position, part):

@@ -2,7 +2,6 @@
 
 import io
 import json
-import re
 import shutil
 import subprocess
 import sys
@@ -13,13 +12,9 @@ from random import Random
 import pytest
 
 from kingslayer.addons.histories.check import check, export
-from kingslayer.addons.maelstrom import processes
 from kingslayer.addons.ssh.hosts import read_hosts
-from kingslayer.addons.team.leaders import leader_state
-from kingslayer.addons.team.tasks import board
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.coordinator.machine.tasks import TaskTable
-from kingslayer.coordinator.node import http, requests, transaction_api
 from kingslayer.harness.batch.night.plan import Night, read_toml
 from kingslayer.harness.batch.results import formats
 from kingslayer.harness.batch.results.results import Results
@@ -31,11 +26,9 @@ from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis.schedule import file, language, overlap
 from kingslayer.nemesis.schedule.plan import Phase, plan
 from kingslayer.options import limits
-from kingslayer.options.config import OPTIONS
 from kingslayer.reports.text import explain
 from kingslayer.text import progress
 from kingslayer.text.terminal import say
-from tests.source import ROOT
 from tests.wording import gives
 
 NODES = ["n1", "n2", "n3"]
@@ -47,39 +40,6 @@ def history(folder, *events):
     maps = ({"index": at, "time": at} | dict(zip(names, event, strict=True)) for at, event in enumerate(events))
     (folder / "history.jsonl").write_text("".join(f"{json.dumps(each)}\n" for each in maps))
     return folder / "history.jsonl"
-
-
-def test_the_table_of_limits_is_the_codes():
-    """docs/reference/commands.md states each limit with the number that the code holds."""
-    sizes = {
-        "history file": limits.HISTORY_BYTES_MAX,
-        "line or value": limits.EVENT_BYTES_MAX,
-        "schedule, night": limits.SETTINGS_BYTES_MAX,
-        "line of a Maelstrom": processes.LINE_BYTES_MAX,
-        "messages that wait": limits.WAITING_BYTES_MAX,
-        "coordinator: head": http.HEAD_BYTES_MAX,
-        "coordinator: body": http.BODY_BYTES_MAX,
-        "coordinator: key": requests.KEY_BYTES_MAX,
-    }
-    counts = {
-        "levels": limits.DEPTH_MAX,
-        "digits": limits.DIGITS_MAX,
-        "steps": limits.STEPS_MAX,
-        "requests": limits.SCRIPT_PARTS_MAX,
-        "faults": limits.ACTIVE_FAULTS_MAX,
-        "seconds": limits.RUN_S_MAX,
-        "nodes": OPTIONS["nodes"].most,
-        "clients": OPTIONS["concurrency"].most,
-        "weight": language.WEIGHT_MAX,
-        "coordinator: parts": transaction_api.PARTS_MAX,
-        "team: bytes": board.PAYLOAD_BYTES_MAX,
-        "team: characters": leader_state.NOTES_CHARS_MAX,
-    }
-    section = (ROOT / "docs" / "reference/commands.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| (.*) \| (\d.*) \|$", section, re.MULTILINE)
-    stated = {next(name for name in sizes | counts if what.startswith(name)): limit for what, limit in rows}
-    in_code = {name: limits.size_in_words(size) for name, size in sizes.items()}
-    assert stated == in_code | {name: f"{count:,}" for name, count in counts.items()}
 
 
 def test_a_night_and_its_known_findings_are_read_as_windows_saves_them(tmp_path):

@@ -68,7 +68,7 @@ def test_the_first_exception_of_each_kind_is_recorded(tmp_path: Path) -> None:
 
 
 def test_a_line_is_as_the_format_says(tmp_path: Path) -> None:
-    """The fields of docs/reference/commands.md, without those that say nothing."""
+    """The fields of docs/reference/events.md, without those that say nothing."""
     recorder = Recorder(tmp_path / "h.jsonl", ticking())
     recorder.record(3, "invoke", "cas", "n1", "k1", [4, 9])
     recorder.close()

@@ -1,4 +1,15 @@
-"""Connects the servers' supervisor to a run: it records each start, and ends a case at its own crash."""
+"""Connects the servers' supervisor to a run: it records each start, and ends a case at its own crash.
+
+If a server exits or crashes while no fault is in charge of it, the history gets the event `ended`, and the checkers
+judge that end. A supervisor starts the server again at once, as systemd or Kubernetes would, and the history gets the
+event `restarted`. The faults go on, so one crash does not hide the bugs behind it.
+
+In a crash loop, the pause between two starts doubles up to 4 s, and a fault hits only its other targets.
+`stopped_faults` in verdict.json counts the planned faults that could not be injected.
+
+There is no supervisor if `survives` lists faults but not `kill`, unless the nodes are an orchestrator.
+`kingslayer replay` and cases still end their faults at the crash that they reproduce.
+"""
 
 from __future__ import annotations
 
