@@ -1,6 +1,14 @@
 """The checker of lost tasks: at the end, each acknowledged task is finished, or dead for a known reason.
 
 A description may declare `redelivery_s`, the longest back-off, and `attempts_max`, the queue's own limit on claims.
+
+A claim whose answer was lost uses up one attempt. So that this cannot explain a loss, tasks ask for 1,000 retries, or
+for 20, 10 or 3 if the service rejects more, and workers complete a task at its third claim. Only a queue with `status`
+and `exact_retries` gets small limits throughout, because it shows its dead tasks.
+
+If a claim with a longer timeout may still have the task, the queue must stay empty for that much longer after the last
+heal. A run waits up to three minutes more for that. A deadline excuses a task unless it lies at least one timeout
+beyond the end of the wait. In a run with clock faults, every deadline does.
 """
 
 from __future__ import annotations

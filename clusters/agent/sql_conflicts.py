@@ -1,6 +1,11 @@
 """Follows the transactions of one PostgreSQL session, and says where a concurrent one could abort them. No I/O.
 
 An error that the real database cannot give would accuse a correct replica. So whatever is unclear gets no conflict.
+
+40001 comes under REPEATABLE READ where a statement locks rows, and under SERIALIZABLE also at reads, inserts and
+commits. 40P01 comes where a transaction that has locked rows may wait for more. Which rows a statement locks is
+unknown, so a second statement on a table is assumed to lock no new ones. The default isolation level of a server, a
+database or a role is not seen.
 """
 
 from __future__ import annotations

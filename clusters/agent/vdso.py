@@ -9,6 +9,18 @@ of the skew takes two writes, and stops no thread.
 
 Our own process has the same vDSO, which gives us the original bytes. So any later agent can recognise, renew and undo a
 patch, even if the agent that made it was killed.
+
+Patching needs root or CAP_SYS_PTRACE. The server's own user is enough where kernel.yama.ptrace_scope is 0, and in a
+rootless namespace. It fails, and leaves the process unchanged, in these cases:
+
+- a CPU other than x86_64 and aarch64, or a 32-bit program;
+- a thread that does not stop within 5 s, because it is frozen or hangs in the kernel;
+- a thread that sleeps in a signal handler, and could return into the bytes that the patch replaces;
+- a vDSO with less than 864 free bytes, or 704 on aarch64.
+
+The heal restores the clock functions, and erases our code unless a sleeping thread could still return into it. If the
+agent is killed, a server that it did not start keeps running, unless one of its threads was being single-stepped out of
+a clock function.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Adapts the number of concurrent clusters to the machine's load. A cluster mostly waits, so several fit on a CPU."""
+"""Adapts the number of concurrent clusters to the machine's load. A cluster mostly waits, so several fit on a CPU.
+
+It begins with one cluster for each CPU. On Linux it adds more while CPUs are idle and memory is free, up to four for
+each CPU. It removes one when a run stalls, down to one for every two CPUs. `--jobs` sets a fixed number.
+"""
 
 from __future__ import annotations
 

@@ -54,6 +54,7 @@ MERGED: Final = {
     "how-to-shrink": "cases",
     "how-to-simulate": "simulator",
     "how-to-ssh": "ssh",
+    "mechanisms": "architecture",
     "nemeses": "faults",
     "reference": "commands",
     "reference-client-program": "client-programs",

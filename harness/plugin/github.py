@@ -1,4 +1,7 @@
-"""Output for GitHub Actions, whose runner obeys workflow commands in whatever a step prints."""
+"""Output for GitHub Actions, whose runner obeys workflow commands in whatever a step prints.
+
+Workflow commands are switched off while pytest prints the failures, so that a line from a server cannot act as one.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """The last phase of a run: the operations that read the system's state after all faults are healed.
 
 The phase lasts while clients make progress. A call that keeps failing is retried while the other clients wait.
+
+Its timeout is then at least 3 s and 20 times the latency of the baseline, and 20 s for the first of these tries. A call
+is stuck only if it succeeded before the first fault.
 """
 
 from __future__ import annotations

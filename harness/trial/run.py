@@ -1,4 +1,9 @@
-"""Tries a system: boots a cluster, calls each method of each facet, and proves that requests are sent once."""
+"""Tries a system: boots a cluster, calls each method of each facet, and proves that requests are sent once.
+
+It also finds methods that raise `Definite` although the server did what it was asked, that return before the reply
+came, that block the event loop, or that break a rule of their facet. At the end, it asks each node for its status,
+checks that two nodes share their state, performs each action, and restarts a server.
+"""
 
 from __future__ import annotations
 

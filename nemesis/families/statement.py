@@ -14,7 +14,8 @@ A NAT rule leads the nodes' connections to the relay. A statement is hit up to f
 invalid request. The relay counts a refusal or a lost answer when the database has answered, which verifies the fault.
 The check `statements` names those that an action missed.
 
-A statement's name has no values: `UPDATE tasks SET state = ? WHERE id = ? #e01c4ea4`, or `SET lock:? NX PX`. The digest
+A statement's name keeps identifiers and the prefix of a key.
+It has no values: `UPDATE tasks SET state = ? WHERE id = ? #e01c4ea4`, or `SET lock:? NX PX`. The digest
 tells apart statements that differ in a constant word, but not in a number or a bound parameter. A script is named by
 its SHA-1 and its first words, and a commit by the statement before it.
 """

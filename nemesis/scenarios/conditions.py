@@ -2,6 +2,8 @@
 
 Each condition has one of a few values, and each value is a word that no other condition has. So "leader+minority+long"
 describes an episode. A condition that is not named is off, because conditions can mask each other.
+
+A series keeps "large" apart from changes of members, because a join has a time limit.
 """
 
 from __future__ import annotations

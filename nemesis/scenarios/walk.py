@@ -6,6 +6,14 @@ switch, while slow links and disks keep messages and flushes under way. Nothing 
 
 A step of a walk is the time of one majority, and a *switch* is the change to the next. An episode has several steps.
 All times are in failovers.
+
+The next partition is in place before the last one is healed, so nodes never get a healthy moment in which to catch up.
+The nodes outside are sometimes paused. Three of four steps end soon after an acknowledged write, and the switch then
+waits for up to two seconds until a script has a fresh, long hold. Between two episodes, the whole cluster serves, and
+the scripts test their holds. If no change of leader can be seen, a run without a time limit ends after three episodes.
+With the workload `membership`, clients also add and remove members during the walk.
+
+The servers take frequent snapshots during a walk, because that finds more of the deliberate bugs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Enumerates the scripts of a hold that have a fault as a step: each state before it, and each operation after it."""
+"""Enumerates the scripts of a hold that have a fault as a step: each state before it, and each operation after it.
+
+Most holds outlast the outage by far. A few end soon after the measured outage, which shows a lost renewal or a lost
+expiry. A server may fail to flush only its very last change, so each kind of request takes its turn as the last one
+before a crash.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""Enumerates the scripts of a hold that ask both sides of a failover: who renews, waits and asks, and where."""
+"""Enumerates the scripts of a hold that ask both sides of a failover: who renews, waits and asks, and where.
+
+One holder keeps renewing at the old leader, and another follows the new one. Rivals and waiters ask on each side, and
+former holders come back afterwards. Such a run has twelve more clients, unless the user sets their number.
+
+A holder keeps its grant when it moves to another node, if its requests are described as HTTP or the service has
+`portable_grants`, and if holds do not end with a connection or a session. Its calls name the process that got the grant
+as `holder`. A proxy may know only its own grants. So another node's answers count only if the history shows that only
+the leader grants, or that another node has accepted a renewal.
+"""
 
 from __future__ import annotations
 

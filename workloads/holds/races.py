@@ -1,4 +1,12 @@
-"""Enumerates the races of a hold, which are each pair of its requests in each standing; and its reuse and crowds."""
+"""Enumerates the races of a hold, which are each pair of its requests in each standing; and its reuse and crowds.
+
+A pair is sent through one node and through several, while a rival asks for the key. Races repeat on fresh keys for
+about six seconds, so a slow server gets fewer. With `portable_grants`, a second client sends a request about the
+holder's grant, marked `twin_of`. Only the effect of that request is judged, and not its answer.
+
+In a crowd, up to 130 holds last while others expire, and five clients wait for one lock. Then up to 300 holds are
+abandoned together. A service may refuse some, and may free them in batches, but each must come back.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Plays rounds of scripts on some of a run's clients. The others keep up the usual load."""
+"""Plays rounds of scripts on some of a run's clients. The others keep up the usual load.
+
+`--rate` limits how fast scripts begin and poll, but never delays a holder. No event shows when a server notices an
+expiry, so holders act at varying times before an abandoned hold is granted again. A life cycle that ends in an error
+counts as played only for a former holder, and only if a later probe could have shown the request's effect.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A queue hands out any waiting task. So one dispatcher claims, and passes each claim to the script of its task."""
+"""A queue hands out any waiting task. So one dispatcher claims, and passes each claim to the script of its task.
+
+The usual load pauses while scripts play.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Enumerates the races of a task, which are each pair of its requests in each standing; and its reuse and crowds."""
+"""Enumerates the races of a task, which are each pair of its requests in each standing; and its reuse and crowds.
+
+With `unique_ids`, a task is submitted again in each unfinished state. `lasting_ids` or `reusable_ids` says what happens
+after its completion.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,8 @@ to complete, fail and renew it. Some send heartbeats, hand tasks over, or take t
 
 What a worker does next depends on the claims that it holds. So the clients note every claim on a board, which the
 generator reads.
+
+Just before every other power cut, workers only submit and then stop, so that an acknowledged task is the last change.
 """
 
 from __future__ import annotations

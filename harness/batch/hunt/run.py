@@ -1,4 +1,12 @@
-"""A hunt as a batch, whose runs are chosen at random."""
+"""A hunt as a batch, whose runs are chosen at random.
+
+A hunt groups its anomalies into bugs, and shrinks one run of each, the most frequent first. A known or published bug
+gets no case. Shrinking reveals which faults a bug needs. Runs that lacked those faults have another cause, so they form
+a new group.
+
+With netns or native Docker on Linux, runs reuse the nodes of earlier runs, except with `--upgrade-to`. Each run still
+starts the servers with empty data, so that its replay needs nothing from earlier runs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Shrinks the script of a bug. Each candidate has its own key or task, so one run tries many."""
+"""Shrinks the script of a bug. Each candidate has its own key or task, so one run tries many.
+
+A run tries up to twelve. Four more runs measure the rate of the shortest script.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,27 @@
 
 Anomalies come by chance, so each decision is about a rate. `Rate.cautious` is a low estimate of the true rate, so that
 one lucky hit decides little.
+
+A run reproduces the anomaly only if it breaks the same promise. A panic must also have the same message and function.
+
+1. Reproduce. Repeat the one to three faults before the anomaly for about 15 to 30 s, with their durations and
+   failpoints. Also try the last fault that has a `target` on all nodes, and a plain replay up to the anomaly. Lost data
+   may be noticed much later, so then try each family that came after the last right answer.
+2. Raise the rate. Vary the faults' targets, durations and delays, the rest between episodes, and the load. Keep the
+   variant with the most anomalies per second. Stop when every run or a third of the episodes fail, or at 55 % of the
+   budget.
+3. Remove faults by delta debugging (Zeller and Hildebrandt, 2002), and then nodes, clients, keys and options. Wald's
+   sequential test (1945) decides whether a smaller case fails as often as the best one, or 3.5 times less often. The
+   case is kept at odds of 9 to 1; after eight runs, the likelier hypothesis wins. Stop at 80 % of the budget.
+4. Measure. The search keeps lucky cases, so its rates are too optimistic. Up to ten fresh runs measure the final case,
+   and the previous case is taken if the rate is much lower.
+
+A smaller case must keep 50 successful operations, or half of the stored run's if that is less. With fewer, its test
+would be inconclusive once the bug is fixed.
+
+Many checkers report an anomaly only once, and a panic may bring down the cluster. So the episodes after a run's last
+anomaly are ignored, which slightly overestimates the rate. If only first episodes fail, the bug may need a fresh
+cluster, and the rate counts runs.
 """
 
 from __future__ import annotations

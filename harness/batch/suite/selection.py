@@ -1,4 +1,12 @@
-"""Chooses the tests of the short suite."""
+"""Chooses the tests of the short suite.
+
+It always has the life cycles of holds, the test of `watch`, and each scenario with the workloads that its `short_suite`
+names. The scenarios of promises come next, such as `leader-stays-dead` if the system promises failovers. The seed fills
+the remaining places, first with workloads that have met no fault, and then with scenarios that have not run.
+
+A *general store* is a built-in system, or one with watches, ranges or transactions. Its holds are ordinary keys, so it
+gets races, crowds, `restarts` and two of the walks only in the full suite.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Chooses the runs of the suite that share a cluster and its faults; subjects/cluster/rider.py executes them."""
+"""Chooses the runs of the suite that share a cluster and its faults; subjects/cluster/rider.py executes them.
+
+A cluster and its faults cost more than its operations. But one primitive's requests can hide another's bug, for example
+by waking a reaper, so the life cycles always run alone. Nothing is shared on fewer than three nodes or over a shared
+service, where another workload's write could flush the one that a crash would lose. Tests also run alone in virtual
+time, in further runs, with pytest-xdist, dask, a timeout, a wrapped `run_workload`, client processes, the option `keys`
+or conditions that may grow the state, and whenever only one cluster runs at a time.
+
+`register`, `lock`, `election`, `lease` and `task-claim` share one cluster in `leader-under-fire`, and one in
+`quorum-walk`.
+"""
 
 from __future__ import annotations
 

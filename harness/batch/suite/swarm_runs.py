@@ -2,6 +2,10 @@
 
 A night keeps the size of its cluster, and plays the scenario `swarm`. A hunt leaves more open, and also takes turns
 with each other scenario, each family of faults, and the recipes of swarm.toml.
+
+It draws the number of nodes and clients, the rate, the timeout, and options for the workload and the server. Faults may
+follow one another, overlap, wait until the cluster is stable, or come right after a change of leader. If the system
+declares a slow failover, half of the runs for families have faults that outlast one.
 """
 
 from __future__ import annotations

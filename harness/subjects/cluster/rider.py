@@ -4,6 +4,17 @@ The first run is the *host*: it boots the cluster, injects the faults, and inspe
 *rider*. It has its own clients, keys, history and verdict, and copies the host's events about faults and nodes. So each
 folder is that of an ordinary run, which is checked alone. Its `beside` names the other workloads, which a replay needs,
 because their requests may have caused its failure.
+
+- Each test plans the same faults when it is selected alone. A fault that waits for an acknowledged write waits for one
+  of each workload, but only its own write counts for a test.
+- A crash or a diverged replica fails all tests on the cluster. `shrink` drops the workloads that the bug does not need,
+  even the run's own.
+- The runs finish together, because the nodes are inspected once. If the session is killed, none has a verdict, and a
+  resumed session repeats them all.
+- The servers see each key with a suffix for its primitive, such as "xl" for locks. Tasks keep their ids.
+- The workloads divide twice the rate of one run, unless the user sets a rate. Each lowers its share if the server is
+  slow, and while scripts play between two faults.
+- A run that ends as unknown or as an error is replaced by one on a cluster of its own, if the budget has time for that.
 """
 
 from __future__ import annotations

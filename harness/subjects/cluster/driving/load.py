@@ -2,6 +2,11 @@
 
 As in TCP Vegas, the signal is the time that requests spend in a queue, and not their latency. A server that always
 takes a second, or that holds an empty poll, gains nothing from a lower rate.
+
+If the requests of the fastest node wait for more than 0.15 s without a fault, the rate falls below the cluster's
+throughput, and it rises again when they stop waiting. All clients stay and take turns, but a holder does not wait for
+its turn. The timeout is four times the 90th percentile of the latency, between 1 and 15 s. The median values are in
+run.json and in the replay line. Simulated and exact runs do not adapt, so they are the same on every machine.
 """
 
 from __future__ import annotations

@@ -9,6 +9,18 @@ change.
 
 A fault waits at a closed *gate* until `Pace.lead` opens it. If several runs share the cluster, each has its own Pace,
 and a gate opens when all are ready.
+
+The baseline lasts until the clients have stored something, and each operation whose liveness is judged has succeeded
+once. Each episode, and each fault of the families in `--nemesis`, then waits until restarted servers serve and clients
+have stored something new. The phases and fixed faults of a TOML file without episodes wait only for the baseline. So do
+faults with an `--interval` below 2 s, which are meant to hit a recovering cluster. If a slow heal pushes such a fault
+past the time limit, the clients go on until it has come. Without `--op-timeout`, clients get a longer timeout while a
+wait has lasted for more than 3 s.
+
+Without `--time-limit`, a run goes on until 100 operations have succeeded, with one of each kind that it tries often.
+With a low `--rate` that is fewer, but at least the 10 that a verdict needs. Any run whose rate and time limit allow 10
+operations goes on for as long again, but at most 20 s, if only 1 to 9 of fewer than 100 have succeeded. Exact runs and
+replays of a schedule or a script do not.
 """
 
 from __future__ import annotations

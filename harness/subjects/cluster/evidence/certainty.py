@@ -3,6 +3,10 @@
 An anomaly is true whatever happens later. So a run that takes long lets the usual checkers judge a copy of its history
 so far, with the nodes' exits, stalls and logs. A child process does that, so that the clients keep their timing.
 A known bug is no proof, because its test would pass without the remaining faults.
+
+A run is checked 30 s after its start, or after the user's time limit, and again whenever its length has doubled. If it
+has an anomaly by then, no further fault begins. Only an anomaly that fails the test counts: in pytest, nights, hunts
+and `replay`, a known or published bug ends nothing.
 """
 
 from __future__ import annotations

@@ -1,6 +1,11 @@
 """Before a fault is blamed for a long hold that ended early, keeps equally long holds without any fault.
 
 Only a run that is invalid anyway pays for this. The requests stay out of the history, so they accuse nobody.
+
+The run keeps three such holds after its last heal, for about 5 s longer than the lost hold had lived. If they end at
+one age too, the run stays invalid, but gives that age as `ttl_max_s`, and blames no fault for a hold that had reached
+it. A younger hold was really lost. The measurement is less exact if the server looks for expired holds only every few
+seconds.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Saves the tail of each node's logs, and scans the whole logs for panics and the like, in bounded memory.
 
 The `at` of an alarm is its offset in the log.
+
+To tell whether a line was logged during a fault, the size of the log is noted at each injection, heal and restart.
 """
 
 from __future__ import annotations

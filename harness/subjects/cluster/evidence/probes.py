@@ -1,4 +1,17 @@
-"""The requests with which a run asks one node whether it serves: a short life cycle, where the workload has one."""
+"""The requests with which a run asks one node whether it serves: a short life cycle, where the workload has one.
+
+Reporting ready is not enough. If a node answered clients earlier and none in the final phase, it gets a read, or else a
+change to a fresh key. "Not the leader" counts as an answer. This check runs only if most nodes answer the probe, or
+answered such requests before the first fault. A node whose first answer came after the first fault may be a standby, so
+its silence makes the verdict unknown.
+
+Each node that served before the first fault also gets a life cycle on a fresh key: take, renew and release a hold;
+submit, claim, renew and complete a task; or read and write a register. If one step ends in an error for the whole time
+limit, the node has never recovered. That step must have worked on this node earlier, or be about a hold that the node
+has just granted. It must work on another node now, and on most nodes now or before the first fault. So neither
+followers nor read-only replicas are accused. A refusal that reports the server's state, such as an empty queue, counts
+as an answer. Probes are not in the history.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """Finds the replicas that refuse even fresh locks or elections for good, while another replica grants them.
 
 Tasks are left out. A claim names no key, so nothing shows that two nodes ever served the same part of a queue.
+
+Before the first fault, the replica must have granted the same keys side by side with other nodes, so a former leader or
+a shard is not accused. It may be waiting for old holds to end, so its time limit grows by `lock_delay_s` and the
+longest time to live, which includes `ttl_max_s`. If these add up to more than five minutes, refusals are not judged.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 A failure alone does not tell: a broken build fails on every worker. So another worker repeats the run, and a worker is
 blamed only for runs that worked elsewhere. This module has no I/O, and its caller holds a lock.
+
+A worker with another build is left out, and so is one on which three runs in a row fail that work elsewhere, until it
+is restarted. If a worker dies, another repeats its run. If the scheduler goes away, or has no usable worker for five
+minutes (ten seconds if all are left out from the start), the night ends with exit code 4, and can be resumed. After
+Ctrl-C, the workers finish their runs, but those results are discarded.
 """
 
 from __future__ import annotations
