@@ -3,7 +3,7 @@
 Each condition has one of a few values, and each value is a word that no other condition has. So "leader+minority+long"
 describes an episode. A condition that is not named is off, because conditions can mask each other.
 
-A series keeps "large" apart from changes of members, because a join has a time limit.
+A series keeps "large" apart from changes of members.
 """
 
 from __future__ import annotations

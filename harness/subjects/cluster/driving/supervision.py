@@ -7,8 +7,9 @@ event `restarted`. The faults go on, so one crash does not hide the bugs behind 
 In a crash loop, the pause between two starts doubles up to 4 s, and a fault hits only its other targets.
 `stopped_faults` in verdict.json counts the planned faults that could not be injected.
 
-There is no supervisor if `survives` lists faults but not `kill`, unless the nodes are an orchestrator.
-`kingslayer replay` and cases still end their faults at the crash that they reproduce.
+There is no supervisor if `survives` lists faults but not `kill`, unless the nodes are an orchestrator. A fault that
+then finds its server dead makes the run an error. `kingslayer replay` and cases still end their faults at the crash
+that they reproduce.
 """
 
 from __future__ import annotations
