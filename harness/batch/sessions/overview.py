@@ -191,10 +191,13 @@ class Overview:
         if not max_counts:
             return ""
 
-        actions = [
-            f"{name.removeprefix(HIT_BY)} {count}" for name, count in max_counts.items() if name.startswith(HIT_BY)
+        hits = [
+            f"{count} by the fault {name.removeprefix(HIT_BY)}"
+            for name, count in max_counts.items()
+            if name.startswith(HIT_BY)
         ]
-        return f", {amount(max_counts[SEEN], 'database statement')} (hit: {', '.join(actions) or max_counts[HIT]})"
+        seen = amount(max_counts[SEEN], "distinct database statement")
+        return f", {seen} seen (hit: {', '.join(hits) or max_counts[HIT]})"
 
     def leaders(self) -> str:
         """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""
