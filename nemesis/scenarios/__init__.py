@@ -121,6 +121,11 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     """
     few_conditions: tuple[str, ...] = ()
     """For a built-in scenario: replaces `conditions` on a general store."""
+    queue_conditions: tuple[str, ...] = ()
+    """For a built-in scenario: episodes that follow `conditions` on a task queue that is no general store.
+
+    So a queue can meet a kind of episode twice: with workers that claim, and with a backlog that waits.
+    """
     plays: tuple[str, ...] = ()
     """With `services`, in place of faults: episodes of `nemesis/scenarios/over_store.py`, such as `cut-off-leader`."""
     both_sides: bool = False

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from kingslayer.workloads.holds.operations import HoldOperations, line
-from kingslayer.workloads.scripts.script import Script, script, together
+from kingslayer.workloads.scripts.script import Script, Ttl, script, together
 from kingslayer.workloads.scripts.source import FaultPlan
 
 TURNS: Final = 30
@@ -29,6 +29,9 @@ def each_state(operations: HoldOperations, plan: FaultPlan) -> list[Script]:
     held = states["held"]
     free_probe = operations.rival("any", "until granted") or line("a", operations.check or operations.renew)
     scripts = _medium_holds(operations, plan) if plan.awaits_medium else []
+    if operations.is_contended and Ttl.MEDIUM in plan.abandoned_ttls:  # this one is in every snapshot of the strike
+        rival = operations.rival("any", "until granted")
+        scripts.append(script(line("a", operations.take, "ttl=medium"), "fault", "wait until expiring", rival))
     if operations.is_contended and plan.spans_next:
         scripts += _successions(operations, plan)
     if plan.is_first:  # a hold that ends with its session is certain only before the faults
@@ -79,6 +82,20 @@ def fresh_hold(operations: HoldOperations) -> Script:
     """Return the script whose long hold is made during a fault, and probed after it."""
     probes = [*filter(None, operations.quick_probes())] or [line("any", operations.renew)]
     return script(line("a", operations.take, "ttl=long"), "wait until the fault ends", *probes)
+
+
+def abandoned_hold(operations: HoldOperations, ttl: Ttl) -> Script | None:
+    """Return the script whose hold is abandoned during a fault, and must expire after it.
+
+    No rival can show that a lease has ended, so its script waits out the grace period. Only a short one is worth that.
+    """
+    abandoning = [line("a", operations.take, f"ttl={ttl}"), "wait until the fault ends"]
+    if operations.is_contended:
+        return script(*abandoning, "wait until expiring", operations.rival("any", "until granted"))
+    if ttl is not Ttl.SHORT:
+        return None
+    probes = [*filter(None, operations.quick_probes())] or [line("any", operations.renew)]
+    return script(*abandoning, "wait until overdue +1", *probes)
 
 
 def within_fault(operations: HoldOperations, random: Random, *, is_slow: bool) -> list[Script]:

@@ -96,6 +96,9 @@ class HoldKey(Target):
         times = self._times
         if self._first is None or self._latest is None:
             return now_s()
+        if wait.moment is Milestone.OVERDUE and self._play.script.begins_in_fault:
+            # The cluster has just recovered, and its last leader may have begun the time to live again.
+            return await times.due_s(wait, Timer(now_s(), now_s(), self._latest.timer.ttl_s))
         if wait.moment is not Milestone.SETTLED:
             self._is_timed_before_return = wait.offset_ttls < 0
             return await times.due_s(wait, self._latest.timer)

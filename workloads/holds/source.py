@@ -169,6 +169,10 @@ class HoldScripts(ScriptSource):
         """Return scripts that get, renew and end holds while a fault lasts."""
         return across_faults.within_fault(self.by_role, random, is_slow=self.times.is_slow)
 
+    def abandoned_hold(self, ttl: Ttl) -> Script | None:
+        """Return the script of a hold that the last leader of a strike may inherit, and must let expire."""
+        return across_faults.abandoned_hold(self.by_role, ttl)
+
     def fresh_hold(self) -> Script:
         """Return the script whose long hold is made during a fault."""
         return across_faults.fresh_hold(self.by_role)

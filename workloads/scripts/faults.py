@@ -1,4 +1,8 @@
-"""Lets many scripts share one fault: they play up to it, the fault strikes and heals, and they go on."""
+"""Lets many scripts share one fault: they play up to it, the fault strikes and heals, and they go on.
+
+A failover repairs much: the new leader starts all timers anew, and lists the waiting tasks again. So the next fault
+waits until the holds that the present leader has inherited have been taken again, and its tasks have been handed out.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +32,8 @@ SETUP_S: Final = 8.0
 RECOVERY_POLL_S: Final = 0.5
 LOAD_LEAD_S: Final = 0.3
 """A usual load that has paused for the scripts gets so long to have requests under way when the fault strikes."""
+ABANDONED_PER_TTL: Final = 4
+"""How many holds are abandoned within their time to live, so that each failover meets one although requests fail."""
 
 
 class Strike(NamedTuple):
@@ -38,6 +44,7 @@ class Strike(NamedTuple):
         restarts: servers or their database start again from what they have stored.
         is_crash: it begins by ending servers, and needs no load for that.
         changes_leader_again: it ends with further failovers, each of which may restart every time to live.
+        awaited_writes: how many of its faults wait for a write, each perhaps by another leader.
     """
 
     name: str
@@ -46,6 +53,7 @@ class Strike(NamedTuple):
     is_crash: bool
     is_last: bool
     changes_leader_again: bool = False
+    awaited_writes: int = 0
 
 
 class SharedFaults:
@@ -53,6 +61,9 @@ class SharedFaults:
 
     Args:
         start_s: how long the servers took to start, which is the first estimate of a restart.
+
+    Attributes:
+        missing: the tasks that have not come back after the last strike. A further fault could hide their loss.
     """
 
     def __init__(self, player: Player, start_s: float) -> None:
@@ -66,7 +77,8 @@ class SharedFaults:
         self._outlasted: set[str] = set()  # the kinds of strike that a medium hold has outlasted
         self._strike: Strike | None = None
         self._prepared_s = 0.0
-        self._only_adds = False
+        self._round_plan: FaultPlan | None = None
+        self.missing: Sequence[str] = ()
 
     @property
     def recovered_by(self) -> Sequence[str]:
@@ -95,7 +107,7 @@ class SharedFaults:
         player.stage.outage.is_quiet_before = player.is_quiet
         player.stage.progress_s = now_s()
         plan = self._plan(strike, last_f)
-        self._only_adds = plan.only_adds
+        self._round_plan = plan
         if not player.given:
             if player.sides:
                 await self._play_up_to_cue(Round(source.on_both_sides(plan)), last_f)
@@ -116,16 +128,20 @@ class SharedFaults:
     def began(self) -> None:
         """Let the usual load go on, and play the steps that are meant for the time of the fault."""
         assert self._strike is not None
+        assert self._round_plan is not None
+        plan = self._round_plan
         player = self._player
-        self._source.allow_usual_load(UsualLoad.ADDS if player.is_quiet or self._only_adds else UsualLoad.FREE)
+        self._source.allow_usual_load(UsualLoad.ADDS if player.is_quiet or plan.has_backlog else UsualLoad.FREE)
         player.is_quiet = False
         if player.sides:
             player.sides.begin_search()
         player.stage.outage.began.set()
         player.spawn(self._begin_during(player.stage.outage, self._strike.lasts_s))
+        for ttl in plan.abandoned_ttls:
+            player.spawn(self._abandon_during(player.stage.outage, ttl))
 
     async def ended(self) -> None:
-        """Play the rest of the scripts, now that the cluster serves again."""
+        """Play the rest of the scripts, now that the cluster serves again. Then wait for what else must come back."""
         strike = self._strike
         if strike is None:
             return
@@ -145,6 +161,8 @@ class SharedFaults:
         stage.outage = Outage()
         stage.progress_s = now_s()
         await self._player.await_parked()
+        if self._round_plan and self._round_plan.awaits_returns:
+            self.missing = await self._source.await_returns()
         self._source.allow_usual_load(UsualLoad.FREE)
 
     def _plan(self, strike: Strike, last_f: str) -> FaultPlan:
@@ -172,7 +190,7 @@ class SharedFaults:
         has_time = (self._is_thorough and not strike.changes_leader_again) or strike.lasts_s < SLOW_S / 2
         ends_deferred_waits = self._defers_overdue and strike.is_last
         is_worth_waiting = times.is_slow or (is_new_test and has_time) or ends_deferred_waits
-        return FaultPlan(
+        plan = FaultPlan(
             awaits_expiry=awaits_expiry,
             awaits_medium=awaits_expiry and can_outlast and is_worth_waiting,
             restarts=strike.restarts,
@@ -180,8 +198,40 @@ class SharedFaults:
             is_first=self._strikes.total() == 1,
             outlasts_old_timers=strike.changes_leader_again and awaits_expiry and strike.lasts_s >= SLOW_S / 2,
             defers_overdue=self._defers_overdue and not strike.is_last,
-            only_adds=self._is_thorough and self._source.has_attempt_limit and self._strikes.total() % 2 == 0,
+            has_backlog=self._has_backlog(strike),
         )
+
+        # The round of a store asks only if it waits for longer holds anyway.
+        asks = not self._source.is_of_store or plan.awaits_medium or plan.outlasts_old_timers
+        if self._player.given or not (awaits_expiry and asks):
+            return plan
+        return plan._replace(
+            abandoned_ttls=self._abandoned_ttls(strike),
+            awaits_returns=not (strike.is_last or self._source.may_lose_state),  # the final phase follows the last
+        )
+
+    def _has_backlog(self, strike: Strike) -> bool:
+        """Return whether a queue's tasks wait throughout a strike. The other strikes meet workers that claim."""
+        source = self._source
+        if not (self._is_thorough and source.shares_state):
+            return False
+        number = self._strikes.total()
+        if source.has_attempt_limit:
+            # Only before the first failover are there no claims of unknown outcome, which would excuse a loss.
+            return self._player.asks_sides if number == 1 else number % 2 == 0
+        # The old leader leads again, and finds the tasks of its earlier term and those of its successor.
+        return strike.changes_leader_again and number > 1
+
+    def _abandoned_ttls(self, strike: Strike) -> Sequence[Ttl]:
+        """Return the times to live of the holds that are abandoned during a strike.
+
+        A node may get a snapshot or restart several failovers before it leads, and only a medium hold lasts so long.
+        Its wait is long, too, so each kind of strike gets one.
+        """
+        is_new_kind = self._strikes[strike.name] == 1
+        if strike.awaited_writes > 1 and is_new_kind and not self._source.is_of_store:
+            return (Ttl.SHORT, Ttl.MEDIUM)
+        return (Ttl.SHORT,)
 
     async def _play_up_to_cue(self, scripts: Round, last_f: str) -> None:
         """Begin as many scripts as there are clients and time for.
@@ -240,6 +290,26 @@ class SharedFaults:
             if await within(pause_s, outage.ended.wait()) or self._player.stage.run_ends.is_set():
                 return
             await self._player.begin(script, within_s=0)
+
+    async def _abandon_during(self, outage: Outage, ttl: Ttl) -> None:
+        """Abandon holds until the cluster recovers. Earlier ones may expire before the last failover of the strike."""
+        script = self._source.abandoned_hold(ttl)
+        if script is None:
+            return
+        ttl_s = self._source.times.seconds(ttl)
+        pause_s = min(RECOVERY_POLL_S, ttl_s / ABANDONED_PER_TTL)
+        plays: list[Play] = []
+        rests_until_s = 0.0
+        while not await within(max(TICK_S, pause_s), outage.ended.wait()):
+            if self._player.stage.run_ends.is_set():
+                return
+
+            # A script that has got its hold waits for the end of the fault. Without one, the next client tries.
+            if any(play.is_parked and not play.is_done for play in plays):
+                rests_until_s = now_s() + ttl_s / ABANDONED_PER_TTL - 2 * pause_s  # the grant is one pause old
+            plays = [play for play in plays if not play.is_parked]
+            if now_s() >= rests_until_s and (play := await self._player.begin(script, within_s=0)):
+                plays.append(play)
 
     def _recovery_probe(self) -> Script:
         """Return a script that asks for a short hold during the fault. A grant shows that the cluster serves again."""

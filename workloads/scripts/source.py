@@ -71,7 +71,9 @@ class FaultPlan(NamedTuple):
         spans_next: scripts may also cross the following fault.
         outlasts_old_timers: the old leader is to lead again, and there is time to wait for the timers of its last term.
         defers_overdue: ask only at the end of the run whether a hold has expired, so that one wait serves all faults.
-        only_adds: nobody asks for a grant during the fault; see `ScriptSource.has_attempt_limit`.
+        has_backlog: tasks and retries wait throughout the fault, and nobody claims one until the cluster is back.
+        abandoned_ttls: holds with these times to live are abandoned throughout the fault, and asked for after it.
+        awaits_returns: the next fault waits until the tasks of the usual load have come back, too.
     """
 
     awaits_expiry: bool
@@ -81,7 +83,9 @@ class FaultPlan(NamedTuple):
     is_first: bool
     outlasts_old_timers: bool = False
     defers_overdue: bool = False
-    only_adds: bool = False
+    has_backlog: bool = False
+    abandoned_ttls: Sequence[Ttl] = ()
+    awaits_returns: bool = False
 
 
 class ScriptSource(ABC):
@@ -100,6 +104,8 @@ class ScriptSource(ABC):
         shares_state: the usual load works on the state of scripts, as in a queue, so the two take turns.
         run_long_s: the time to live that outlasts a run without faults.
         has_attempt_limit: requests of unknown outcome may use up a task, which would hide its loss.
+        is_of_store: the system is a general store, whose runs spend no extra time on holds from within a fault.
+        may_lose_state: the system withdraws a promise, so a task that stays away may be no bug.
 
     Raises:
         UsageError: an option is wrong.
@@ -116,6 +122,8 @@ class ScriptSource(ABC):
     shares_state: bool
     run_long_s: float
     has_attempt_limit = False
+    is_of_store = False
+    may_lose_state = False
 
     def __init__(self, options: Mapping[str, Any], cycles: Sequence[Cycle], times: Times) -> None:
         self.mode = mode_in(options)
@@ -177,6 +185,14 @@ class ScriptSource(ABC):
 
     def during(self, random: Random) -> list[Script]:
         """Return the scripts that begin while a fault lasts."""
+        return []
+
+    def abandoned_hold(self, ttl: Ttl) -> Script | None:
+        """Return the script that abandons a hold while a fault lasts, and asks afterwards whether it has expired."""
+        return None
+
+    async def await_returns(self) -> Sequence[str]:
+        """Wait until the state that the usual load has left behind has come back. Return the names of what has not."""
         return []
 
     def fresh_hold(self) -> Script | None:

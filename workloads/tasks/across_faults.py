@@ -11,6 +11,8 @@ from kingslayer.workloads.scripts.script import SUCCESSOR_SERVES, Script, script
 from kingslayer.workloads.scripts.source import FaultPlan
 from kingslayer.workloads.tasks.operations import CLAIMS_MEANWHILE, COMES_BACK, OBSERVE, TaskOperations, claim
 
+BACKLOG_COPIES: Final = 4
+"""With a limit of three attempts, it takes 20 claims of unknown outcome to explain the loss of such a backlog."""
 _LONG_CLAIM: Final = claim("a", "ttl=long")
 
 
@@ -46,6 +48,14 @@ def each_state(operations: TaskOperations, plan: FaultPlan) -> list[Script]:
     return scripts
 
 
+def backlog(operations: TaskOperations) -> list[Script]:
+    """Return the scripts whose tasks wait throughout the fault: new tasks, and retries of failed ones."""
+    scripts = [script("any: submit", "fault", COMES_BACK)]
+    if operations.retries:
+        scripts.append(script(_LONG_CLAIM, "a: fail", "fault", COMES_BACK))
+    return scripts * BACKLOG_COPIES
+
+
 def each_report(operations: TaskOperations) -> list[Script]:
     """Return each report of the first worker after the fault, in each state in which its claim has ended."""
     if not operations.can_repeat:
@@ -79,7 +89,7 @@ def on_both_sides(operations: TaskOperations, plan: FaultPlan, *, can_move: bool
     if can_move:  # otherwise a timeout would cost the worker's client all its claims
         scripts.append(script(_LONG_CLAIM, FAULT_BEGINS, SUCCESSOR_SERVES, "a: complete side=new", old_view, OBSERVE))
         scripts.append(script(claim("a"), FAULT_BEGINS, "a: complete side=old patiently", FAULT_ENDS, status, OBSERVE))
-    if "heartbeat" in operations.reports and not plan.only_adds:
+    if "heartbeat" in operations.reports and not plan.has_backlog:
         for side, other_side in (("old", "new"), ("new", "old")):
             asking = together(
                 FAULT_ENDS, f"a: heartbeat side={side} meanwhile", f"any: claim side={other_side} meanwhile"

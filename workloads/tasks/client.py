@@ -82,6 +82,7 @@ class Board:
         tasks: each task as it was submitted.
         retries: finds out how many retries the service lets a task have.
         has_unknown_claims: whether a claim had an unknown outcome.
+        unknown_takes: the claims, offers and steals that had one, counted by the timeout that they named, if any.
         ids, names: map task names to the server's ids, and back.
         originals, formers: each claim as the system's client returned it, and the equal one that it has replaced.
         waiting: an estimate of the tasks that were never claimed.
@@ -101,6 +102,7 @@ class Board:
     tasks: dict[str, Task] = field(default_factory=dict)
     retries: ManyRetries = field(default_factory=ManyRetries)
     has_unknown_claims: bool = False
+    unknown_takes: Counter[float] = field(default_factory=Counter)
     ids: dict[str, Any] = field(default_factory=dict)
     names: dict[str, str] = field(default_factory=dict)
     originals: dict[Claim, Claim] = field(default_factory=dict)
@@ -209,6 +211,9 @@ class TaskClient(FacetClient):
     def _note_end(self, call: Call, outcome: EventType) -> None:
         """Record on the board what a call's outcome says about the tasks that the queue still owes."""
         board = self._board
+        if call.f in roles.TASK_TAKES and outcome == "info":
+            board.unknown_takes[call.value.get("timeout_s") or 0.0] += 1
+
         # A report about a former claim must have no effect, so it does not change what the queue owes.
         if call.f in ("complete", "fail") and "former" not in call.value:
             if outcome == "ok" and TWIN_OF in call.value:  # a queue may acknowledge a twin, and ignore it

@@ -61,6 +61,7 @@ class Dispatcher:
     Attributes:
         has_twins: whether a client may report on the claim of another one.
         tasks: the tasks of the scripts in progress, by name.
+        drains: it also claims if no script wants a claim.
         paused_s: for how long scripts have kept it from claiming.
         sweep: is locked while its claims are open.
         refuses_after_failure: by report, whether the queue has refused it for a claim that had failed.
@@ -73,6 +74,7 @@ class Dispatcher:
         self.board = board
         self.features = features
         self.tasks: dict[str, Recipient] = {}
+        self.drains = False
         self.paused_s = 0.0
         self.sweep = asyncio.Lock()
         self.has_news = asyncio.Event()
@@ -87,7 +89,7 @@ class Dispatcher:
         while not stage.is_hopeless:
             self.has_news.clear()
             wanting = [task for task in self.tasks.values() if task.awaited_claim]
-            if not wanting:
+            if not (wanting or self.drains):
                 await self.has_news.wait()
                 last_grant_s = now_s()
                 continue
@@ -98,10 +100,9 @@ class Dispatcher:
 
             # A wrong heartbeat keeps a task only if it meets the expired claim before the next claim does.
             reports_sent = [await task.repeat_reports() for task in wanting]
+            claims = parallel_claims if self.drains else min(parallel_claims, len(wanting))
             async with self.sweep:
-                grants = await asyncio.gather(
-                    *(self._claim_for(wanting) for _ in range(min(parallel_claims, len(wanting))))
-                )
+                grants = await asyncio.gather(*(self._claim_for(wanting) for _ in range(claims)))
             parallel_claims = CLAIMS_AT_ONCE if all(grants) else 1
             if any(grants):
                 last_grant_s = now_s()
@@ -149,7 +150,7 @@ class Dispatcher:
         """Claim with the timeout and the client that suit the most waiting scripts."""
         pool = self.stage.pool
         wishes = [wish for task in wanting if (wish := task.wish)]
-        if not wishes:
+        if not (wishes or self.drains):
             return False
         timeout_s = min((wish.timeout_s for wish in wishes if wish.timeout_s), default=self.stage.times.usual_s)
         if chosen := next((wish.client for wish in wishes if wish.client), None):

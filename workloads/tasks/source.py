@@ -24,11 +24,12 @@ from kingslayer.workloads.scripts.options import Mode
 from kingslayer.workloads.scripts.play import Play, Stage, Target
 from kingslayer.workloads.scripts.script import ANY, Manner, Milestone, Script, ScriptRequest, ScriptWait, Ttl, script
 from kingslayer.workloads.scripts.source import DRAWN, RACING_S, FaultPlan, Round, ScriptSource, UsualLoad
-from kingslayer.workloads.scripts.times import SLOW_S, Times
+from kingslayer.workloads.scripts.times import DECIDING_S, SLOW_S, Times
 from kingslayer.workloads.tasks import across_faults, drawn, life_cycles, races
 from kingslayer.workloads.tasks.client import Board
 from kingslayer.workloads.tasks.dispatcher import Dispatcher
 from kingslayer.workloads.tasks.operations import COMES_BACK, OBSERVE, TaskOperations, claim
+from kingslayer.workloads.tasks.owed import OwedTasks
 from kingslayer.workloads.tasks.task import ScriptTask
 
 RACE_REPEATS: Final = 30
@@ -195,7 +196,10 @@ class TaskScripts(ScriptSource):
         operations = self._operations
         others = across_faults.each_report(operations) + self._drawn(random, Ttl.LONG, faults=1)
         random.shuffle(others)
-        yield Round(across_faults.each_state(operations, plan), others, optional_s=0.2, at_once=self.at_once())
+        scripts = across_faults.each_state(operations, plan)
+        if plan.has_backlog:
+            scripts += across_faults.backlog(operations)
+        yield Round(scripts, others, optional_s=0.2, at_once=self.at_once())
         if plan.awaits_medium:
             yield Round(across_faults.medium_claims(operations, plan))
 
@@ -204,6 +208,16 @@ class TaskScripts(ScriptSource):
         if not self.holds_many:
             return []
         return across_faults.on_both_sides(self._operations, plan, can_move=self.moves_holders)
+
+    async def await_returns(self) -> Sequence[str]:
+        """Claim until each task that is owed has come back, and return those that have not."""
+        times = self.times
+        if self._dispatcher.stage.is_hopeless:
+            return []
+        # A script that has given up has asked for the whole patience, so one more timeout is enough.
+        has_asked = self._dispatcher.stage.has_waited_in_vain
+        patience_s = times.usual_s + times.late_s + DECIDING_S if has_asked else times.patience_s
+        return await OwedTasks(self._dispatcher).collect(patience_s)
 
     def fresh_hold(self) -> Script:
         """Return the script whose long claim is made during a fault."""

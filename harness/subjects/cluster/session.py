@@ -237,6 +237,7 @@ class Session:
             omitted_faults,
             has_leader=not self.topology.has_plain_replicas,
             is_store=is_store(self.system, fitting_workloads(self.system)),
+            has_queue="tasks" in self.system.facets,
             withdrawn={name for entry in info_of(self.system).withdrawn() for name in Withdrawal.read(entry).occasions},
         )
         workload = _workload(config, has_cas=info_of(self.system).has_cas)

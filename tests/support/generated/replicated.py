@@ -19,8 +19,8 @@ FORWARDING = "forwarding"
 LEADER_ONLY = "leader-only"
 
 
-def simulated(name):
-    described = system_class(str(FOLDER / f"{name.lower()}.toml"))
+def simulated(name, file_name=None):
+    described = system_class(str(FOLDER / (file_name or f"{name.lower()}.toml")))
     return type(name, (described,), {"backends": ("simulated",)})
 
 
@@ -28,9 +28,11 @@ Lock = simulated("Lock")
 Election = simulated("Election")
 Leases = simulated("Leases")
 Tasks = simulated("Tasks")
+LimitedTasks = simulated("LimitedTasks", "limited_tasks.toml")
 Register = simulated("Register")
 All = simulated("All")
 WORKLOADS = {Lock: "lock", Election: "election", Leases: "lease", Tasks: "task-claim", Register: "register"}
+WORKLOADS[LimitedTasks] = WORKLOADS[Tasks]
 
 
 class Server(NamedTuple):
@@ -89,6 +91,14 @@ KNOWN = [
     Server(Register, FORWARDING, "removed-node-reads"),
     # A leader does not wait for a member whose removal it has proposed, and counts it towards its quorum.
     Server(Register, FORWARDING, "skips-leaving-members"),
+    # A node that has restarted starts no timers for the holds that it inherits as a leader.
+    Server(Lock, FORWARDING, "no-timers-after-restart"),
+    # The same, but only for the holds that it has restored from a snapshot.
+    Server(Lock, FORWARDING, "no-timers-from-snapshot"),
+    # A node that leads again does not offer the waiting tasks that it accepted in an earlier term.
+    Server(Tasks, FORWARDING, "skips-tasks-of-former-term"),
+    # A new leader does not offer the tasks that wait for their retry.
+    Server(LimitedTasks, FORWARDING, "skips-retries"),
 ]
 """The scenarios were written with these mistakes in mind."""
 MISTAKEN = {server.mistake: server for server in BLIND + KNOWN}

@@ -40,6 +40,7 @@ def with_drawn_conditions(
     *,
     has_leader: bool,
     is_store: bool = False,
+    has_queue: bool = False,
     withdrawn: Collection[str] = (),
 ) -> RunConfig:
     """Return the configuration with the conditions of each episode, as far as the cluster can have them.
@@ -48,6 +49,7 @@ def with_drawn_conditions(
         missing: the fault families that the run cannot have.
         has_leader: False for plain replicas. Like a cluster that cannot fail over, they keep a scenario's preset.
         is_store: the system is a general store, which builds all its holds on the same keys and leases.
+        has_queue: the system hands out tasks.
         withdrawn: the fault families under which the system withdraws a promise.
 
     Raises:
@@ -74,6 +76,8 @@ def with_drawn_conditions(
     facts = scenario.facts
     if is_store and facts.few_conditions:
         facts = replace(facts, conditions=facts.few_conditions)
+    elif has_queue:
+        facts = replace(facts, conditions=(*facts.conditions, *facts.queue_conditions))
     wanted = _episodes(config, facts, missing)
     fitted = [episode.fitted(config.nodes, missing) for episode in wanted]
     for episode, rest in zip(wanted, fitted, strict=True):

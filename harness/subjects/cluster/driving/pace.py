@@ -387,7 +387,15 @@ class Pace:
         if self._barrier.is_shared and not self.has_given_up:
             self.rests_from_s = self._now_s() + REST_AFTER_S
         if self._scripts and not self.has_given_up:
-            await self._unless_certain(self._scripts.ended(), is_usual=True)
+            await self._end_strike(self._scripts, after)
+
+    async def _end_strike(self, scripts: SharedFaults, after: str) -> None:
+        """Let the scripts ask what the faults have left. If a task stays away, leave it to the final phase."""
+        begin_s = self._now_s()
+        await self._unless_certain(scripts.ended(), is_usual=True)
+        if scripts.missing:
+            self._give_up(f"the task {scripts.missing[0]} to be handed out {after}", self._now_s() - begin_s)
+            self._may_be_stuck = True
 
     async def _await_service(self, faults_done: int, since_ns: int, after: str) -> None:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""

@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, cast
 
 import msgspec
 
+from kingslayer import workloads
 from kingslayer.api.features import PORTABLE_GRANTS
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.driving.conditions import asks_both_sides
+from kingslayer.harness.subjects.cluster.driving.scenario import is_store
 from kingslayer.history.effects import Effect
 from kingslayer.history.op import RUN, SCRIPT
 from kingslayer.history.scripts import Played
@@ -52,6 +54,8 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     # A user's client may remember only its latest grant. Those of the built-in systems are known to keep each.
     if not is_users(system):
         source.holds_many = True
+    source.is_of_store = is_store(system, workloads.fitting(system.facets))
+    source.may_lose_state = bool(info_of(system).withdrawn())
     refusable = described_refusals(system, config.workload)
     if refusable is not None:
         source.limited = [f for f in source.limited if f in refusable]
@@ -100,4 +104,5 @@ def strike_of(steps: Sequence[Step], *, is_last: bool) -> Strike:
         is_crash=first in restarting and not waits_for_trigger,
         is_last=is_last,
         changes_leader_again=ends_with_election or sum(step.successor for step in steps) > 1,
+        awaited_writes=sum(bool(step.write_within_s) for step in steps),
     )

@@ -46,7 +46,12 @@ class Service:
         self.deadlines_s = {}
         self.waiting = {}
         self.tokens = itertools.count(1)
+        self.untimed = set()  # the versions of the holds that a mistaken leader forgets to time
+        self.failed = set()
+        self.accepted = set()  # the tasks that were submitted while this node led
+        self.skipped = []  # the tasks that a mistaken leader does not offer
         self.raft = make_raft(machine=self, mistake=mistake)
+        self.has_restarted = bool(self.raft.log.last)
         if self.raft.log.base:
             self.restore(self.raft.log.snapshot["state"])
 
@@ -58,6 +63,8 @@ class Service:
             return 421, {"leader": self.raft.leader}
 
         command = request | {"id": os.urandom(8).hex(), "time_s": time.time()}
+        if command["op"] == "claim" and self.skipped:
+            command["skipped"] = self.skipped
         if answer := self._answer_without_quorum(command):
             return answer
 
@@ -94,9 +101,15 @@ class Service:
         if is_grant and self.mistake == "renewals-not-replicated":
             self._start_timer(result)
 
+        if result and entry["op"] == "release":
+            self.failed.add(entry["key"])
+
         if self.raft.has_taken_over:
+            if entry["op"] == "submit":
+                self.accepted.add(entry["id"])
             if entry["op"] == "take_over":
                 self._inherit_timers()
+                self._inherit_tasks()
                 self.uncommitted = State(**json.loads(self.dump()))
             if is_grant or is_renewal:
                 self._start_timer(result)
@@ -119,6 +132,8 @@ class Service:
 
     def restore(self, snapshot):
         self.state = State(**json.loads(snapshot))
+        if self.mistake == "no-timers-from-snapshot" and self.has_restarted:
+            self.untimed = {hold["version"] for hold in self.state.holds.values()}
         for key, hold in [*self.state.holds.items()]:
             if self.mistake == "snapshot-without-ttl":
                 hold["ttl_ms"] = DEFAULT_TTL_MS
@@ -138,12 +153,18 @@ class Service:
             self.deadlines_s.clear()
         if self.mistake == "no-timers-at-takeover":
             return
+        if self.mistake == "no-timers-after-restart" and self.has_restarted:
+            return
 
         for key, hold in self.state.holds.items():
             if self.mistake == "time-of-day":
                 self._start_timer(hold, age_s=time.time() - hold["time_s"])
-            elif key not in self.deadlines_s:
+            elif key not in self.deadlines_s and hold["version"] not in self.untimed:
                 self._start_timer(hold)
+
+    def _inherit_tasks(self):
+        forgotten = {"skips-retries": self.failed, "skips-tasks-of-former-term": self.accepted}.get(self.mistake, ())
+        self.skipped = [task for task in self.state.tasks if task in forgotten and task not in self.state.holds]
 
     def _is_settled(self, key):
         """Return whether no entry that still waits in the log is about this key."""

@@ -46,7 +46,7 @@ class State:
                 return {}
             case "claim":
                 for task, payload in self.tasks.items():
-                    if task not in self.holds:
+                    if task not in self.holds and task not in command.get("skipped", ()):
                         return self._grant(task, payload, index, command)
             case "complete" if self.owned(command):
                 del self.tasks[key]
