@@ -223,6 +223,8 @@ class Liveness:
         was_refused = any(failure_of(attempt.events[-1]) is Failure.REFUSED for attempt in tried)
         if may_be_held and was_refused:
             return Symptom(seen, doubt="an operation of unknown outcome may have taken it")
+        if was_refused and tried[0].begin_ns < history.last_restart_ns:
+            return Symptom(seen, doubt="a server crashed and started again, which may prolong a hold")
 
         reading = LAST_PHASE.read(history, tried, self._bound_ns)
         if reading.doubt:

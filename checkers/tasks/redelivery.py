@@ -65,8 +65,8 @@ class Redelivery:
     keeps the task, unless its connection has closed, or its timeout is over and the queue was seen or declared to
     deliver again within the wait. A task whose status is "submitted" was not taken, and neither was one that has
     vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim. The wait
-    begins after the last heal, since a restart may begin each timeout again. A deadline counts from when the submit was
-    sent, and may have passed at any time in a run with wrong clocks.
+    begins after the last heal or restart, which may begin each timeout again. A deadline counts from when the submit
+    was sent, and may have passed at any time in a run with wrong clocks.
 
     Args:
         wait_s: how long idle workers ask, including the timeout of a claim.
@@ -523,5 +523,5 @@ def _last_empty_claims(history: History, tasks: TaskHistory) -> list[TaskOp]:
     # prove nothing unless the cluster was healthy.
     if not marks or marks[0].value.get("late") or not all(fault.verified for fault in history.faults):
         return []
-    since_ns = max([marks[0].time, *(op.begin for op in tasks.open_claims if op.possible)])
+    since_ns = max([marks[0].time, history.last_restart_ns, *(op.begin for op in tasks.open_claims if op.possible)])
     return [op for op in tasks.open_claims if op.found_none and op.begin > since_ns]

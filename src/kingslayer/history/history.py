@@ -422,6 +422,11 @@ class History:
         return tuple(sorted(windows, key=lambda window: window.inject_ns))
 
     @cached_property
+    def last_restart_ns(self) -> int:
+        """When the supervisor last started a server that had ended by itself; 0 if it never did."""
+        return max((op.time for op in self.non_client_events if op.f == RESTARTED), default=0)
+
+    @cached_property
     def missed(self) -> tuple[Missed, ...]:
         """The planned faults that were not injected."""
         return tuple(

@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.history.effects import Effect
+from kingslayer.history.op import RESTARTED
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.lock import LOCK_EXPIRY
 from tests.checkers.histories import NEVER, Did, fault, history, stall
@@ -246,3 +247,10 @@ def test_a_stuck_key_breaks_the_expiry_only_while_other_keys_serve(served_s, pro
 def test_a_try_that_never_left_kingslayer_proves_nothing(error, verdict):
     unsent = [attempt._replace(error=error, failure="not-sent") for attempt in tries("take", "k", "fail", 14, 19.1)]
     assert check(phase(9, 24), STUCK[0], unsent).status == verdict
+
+
+@pytest.mark.parametrize(("restart_s", "status"), [(5, "invalid"), (15, "unknown")])
+def test_refusals_around_the_restart_of_a_crashed_server_prove_no_stuck_key(restart_s, status) -> None:
+    """The server may give each hold its whole time to live again, as after a kill."""
+    restart = Did(RESTARTED, None, None, "ok", None, restart_s, restart_s, f"{RESTARTED}:n1")
+    assert check(phase(9, 24), tries("take", "k", "fail", 10, 14, 19.1, 21), restart).status == status

@@ -10,7 +10,7 @@ from kingslayer import Features
 from kingslayer.checkers.tasks.redelivery import Redelivery
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.history.op import FINAL, RUN, SCRIPT
+from kingslayer.history.op import FINAL, RESTARTED, RUN, SCRIPT
 from kingslayer.workloads.tasks.task_claim import _Work
 from tests.checkers.histories import Did, fault, history
 from tests.harness.plain_services import FORMS, Service
@@ -119,3 +119,10 @@ def test_a_script_does_not_wait_for_a_task_without_attempts(tmp_path):
     scripts = [op for op in result.history.non_client_events if op.f == SCRIPT]
     assert result.summary.verdict == "valid"
     assert 0 < max(op.time for op in scripts) < 10e9  # in virtual time; a script's patience is over a minute
+
+
+@pytest.mark.parametrize(("restart_s", "status"), [(40, "invalid"), (85, "unknown")])
+def test_the_wait_for_a_task_begins_again_when_a_crashed_server_is_restarted(restart_s, status):
+    """The server may give the claim its whole timeout again, as after a kill."""
+    restart = Did(RESTARTED, None, None, "ok", None, restart_s, restart_s, f"{RESTARTED}:n1")
+    assert verdict(42, claim("ok", 2, timeout_s=30), restart, timeout_s=30) == status
