@@ -79,6 +79,8 @@ class ScenarioSpec(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     """Whether a fault that waits in vain for a log line is injected at `until`."""
     episodes: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     """The number of episodes in a run without `--time-limit`."""
+    needed_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
+    """The share of an episode's faults that must take effect. Random faults that overlap may want the same node."""
     suite: bool = True
     """For a built-in scenario: `false` if even the full suite leaves it out."""
     own_primitives: bool = False

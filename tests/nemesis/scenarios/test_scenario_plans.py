@@ -28,8 +28,9 @@ def names(count):
     return [f"n{number}" for number in range(1, count + 1)]
 
 
-def planned(name, count=5, time_limit_s=60, failover_s=1.0):
-    return plan_scenario(scenario_in([str(name)]), str(name), names(count), time_limit_s, failover_s, Random(1)).steps
+def planned(name, count=5, time_limit_s=60, failover_s=1.0, seed=1):
+    scenario = scenario_in([str(name)])
+    return plan_scenario(scenario, str(name), names(count), time_limit_s, failover_s, Random(seed)).steps
 
 
 @pytest.mark.parametrize("count", range(3, 10))
@@ -51,7 +52,11 @@ def test_each_side_needs_the_pivot_for_a_majority(count):
 @pytest.mark.parametrize("name", [name for name in FILES if shipped(name).has_preset])
 def test_a_scenario_fits_a_quick_and_a_slow_system(name, failover_s):
     """Its delays stay within what their families allow."""
-    assert {each.kind for each in planned(name, time_limit_s=1, failover_s=failover_s)} == {*shipped(name).families()}
+    scenario = shipped(name)
+    is_swarm = scenario.mix and scenario.mix.swarm  # each of its runs draws only some families
+    seeds = range(40) if is_swarm else [1]
+    kinds = {each.kind for seed in seeds for each in planned(name, time_limit_s=1, failover_s=failover_s, seed=seed)}
+    assert kinds == {*scenario.families()}
 
 
 @pytest.mark.parametrize("failover_s", [0.75, 3, 10])

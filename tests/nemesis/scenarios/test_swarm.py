@@ -2,12 +2,16 @@
 
 from collections import Counter
 
+import pytest
+
 from kingslayer.api.system_info import SystemInfo
+from kingslayer.harness.subjects.cluster.judging.reached import Reached
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.nemesis.scenarios.mix import ABSENCES
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
+from tests.checkers.histories import fault, history
 
 SEEDS = range(40)
 
@@ -40,6 +44,15 @@ def test_a_single_server_gets_the_faults_that_it_can_have():
     kinds = {step.kind for seed in SEEDS for step in planned(seed, nodes=1).steps}
     assert {"kill", "pause"} <= kinds
     assert "partition" not in kinds
+
+
+@pytest.mark.parametrize(("every_nth", "status"), [(2, "valid"), (4, "unknown")])
+def test_a_burst_counts_if_half_of_its_faults_were_injected(every_nth, status):
+    """A fault on the leader may meet another one on that node. Hardly a burst has all its faults."""
+    schedule = planned(seed=1)
+    first_burst = [step for step in schedule.steps if step.episode == 1]
+    injected = [fault(step.kind, step.start_s, step.stop_s, ["n1"], step.fault) for step in first_burst[::every_nth]]
+    assert Reached(shipped("swarm").facts, schedule).check(history(injected)).status == status
 
 
 def test_each_seed_draws_one_of_the_small_values_and_repeats_it():

@@ -206,7 +206,7 @@ class Reached:
         return verdict_of(self.name, (), checks=[checks.passed(self.name, episodes=episodes, **counts), *gaps])
 
     def _complete(self, history: History) -> dict[int, list[FaultWindow]]:
-        """Return {repetition number: its faults} for each repetition of the scenario whose faults all took effect.
+        """Return {repetition number: its faults} for each repetition of the scenario whose needed faults took effect.
 
         A scenario may ask for an admin action that other faults prevent. That counts if the action worked at some time.
         """
@@ -223,11 +223,14 @@ class Reached:
             is_optional = not needs_each_fault or (self._is_drawn and _is_of_sweep(step))
             if step.fault in windows_by_number or not is_optional:
                 numbers_by_episode[step.episode].append(step.fault)
-        return {
-            episode: [windows_by_number[number] for number in numbers]
-            for episode, numbers in numbers_by_episode.items()
-            if windows_by_number.keys() >= {*numbers}
-        }
+
+        needed_share = self.facts.needed_share if self.facts else 1.0
+        complete = {}
+        for episode, numbers in numbers_by_episode.items():
+            windows = [windows_by_number[number] for number in numbers if number in windows_by_number]
+            if len(windows) >= needed_share * len(numbers):
+                complete[episode] = windows
+        return complete
 
 
 def _is_of_sweep(step: Step) -> bool:
