@@ -201,9 +201,7 @@ class SharedFaults:
             has_backlog=self._has_backlog(strike),
         )
 
-        # The round of a store asks only if it waits for longer holds anyway.
-        asks = not self._source.is_of_store or plan.awaits_medium or plan.outlasts_old_timers
-        if self._player.given or not (awaits_expiry and asks):
+        if self._player.given or self._source.is_hurried or not awaits_expiry:
             return plan
         return plan._replace(
             abandoned_ttls=self._abandoned_ttls(strike),
@@ -220,7 +218,7 @@ class SharedFaults:
             # Only before the first failover are there no claims of unknown outcome, which would excuse a loss.
             return self._player.asks_sides if number == 1 else number % 2 == 0
         # The old leader leads again, and finds the tasks of its earlier term and those of its successor.
-        return strike.changes_leader_again and number > 1
+        return strike.changes_leader_again and number > 1 and not source.is_hurried
 
     def _abandoned_ttls(self, strike: Strike) -> Sequence[Ttl]:
         """Return the times to live of the holds that are abandoned during a strike.
@@ -229,7 +227,7 @@ class SharedFaults:
         Its wait is long, too, so each kind of strike gets one.
         """
         is_new_kind = self._strikes[strike.name] == 1
-        if strike.awaited_writes > 1 and is_new_kind and not self._source.is_of_store:
+        if strike.awaited_writes > 1 and is_new_kind:
             return (Ttl.SHORT, Ttl.MEDIUM)
         return (Ttl.SHORT,)
 

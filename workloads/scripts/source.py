@@ -104,7 +104,7 @@ class ScriptSource(ABC):
         shares_state: the usual load works on the state of scripts, as in a queue, so the two take turns.
         run_long_s: the time to live that outlasts a run without faults.
         has_attempt_limit: requests of unknown outcome may use up a task, which would hide its loss.
-        is_of_store: the system is a general store, whose runs spend no extra time on holds from within a fault.
+        is_hurried: the run does not wait for what the last leader of a strike has inherited.
         may_lose_state: the system withdraws a promise, so a task that stays away may be no bug.
 
     Raises:
@@ -122,7 +122,7 @@ class ScriptSource(ABC):
     shares_state: bool
     run_long_s: float
     has_attempt_limit = False
-    is_of_store = False
+    is_hurried = False
     may_lose_state = False
 
     def __init__(self, options: Mapping[str, Any], cycles: Sequence[Cycle], times: Times) -> None:

@@ -54,7 +54,8 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
     # A user's client may remember only its latest grant. Those of the built-in systems are known to keep each.
     if not is_users(system):
         source.holds_many = True
-    source.is_of_store = is_store(system, workloads.fitting(system.facets))
+    # A general store has many workloads to get through. It gets these waits in a night, whose scripts are longer.
+    source.is_hurried = is_store(system, workloads.fitting(system.facets)) and source.length == 1
     source.may_lose_state = bool(info_of(system).withdrawn())
     refusable = described_refusals(system, config.workload)
     if refusable is not None:
