@@ -69,6 +69,8 @@ class PlannedRun(msgspec.Struct, frozen=True):
         """Return a longer run, for the case that this one misses; None if it gets none."""
         if self.is_retry or not self.may_miss:
             return None
+        if self.drawn:  # the next swarm run tries anew. A slower copy of a long one could fill the rest of a night
+            return None
         config = self.config
         longer = replace(
             config,

@@ -72,6 +72,15 @@ def test_only_a_scenario_gets_a_second_attempt_and_no_third():
     assert runs[Function.LIFE_CYCLES].second_attempt() is None
 
 
+def test_the_swarm_runs_of_a_night_differ_and_get_no_second_attempt():
+    plan = plan_of()
+    test = next(test for test in plan.short if test.scenario == "swarm")
+    further = [plan.run_of(test, offset) for offset in range(1, 5)]
+    assert len({str(run.drawn) for run in further}) > 1
+    assert [run.second_attempt() for run in further] == [None] * 4
+    assert plan.run_of(test).second_attempt() is not None
+
+
 def test_a_long_run_starts_early():
     """Only the first run stays ahead of it, and the others keep their order."""
     run = short_runs(plan_of())[0]
