@@ -566,7 +566,10 @@ class Pace:
             # A simulated seed keeps its timeout, and so its history, until the bound has passed without a proof.
             adapts = "op_timeout" in self.config.adapts or (has_looked and recovery.is_virtual(self.config))
             may_relax = adapts and not self._is_relaxed
-            if waited_s >= bound_s and not has_looked:
+            if waited_s >= RELAX_S and self.gates.is_abandoned:
+                # A case leaves the server of its own crash dead, so a single server would never answer.
+                self._give_up(f"the cluster to serve {when}, with no fault left to inject", waited_s)
+            elif waited_s >= bound_s and not has_looked:
                 has_looked = True
                 await self.certainty.end_wait_if_proved(waited_s)
             elif waited_s >= max(bound_s, PATIENCE_S + self._grace_s, self._patience_s * self._slowdown()):

@@ -6,8 +6,10 @@ import shutil
 import pytest
 
 from benchmarks.generated.behind_a_crash import SOURCE
+from kingslayer.history.op import WAIT
 from tests.clusters.systems.described.test_described import kingslayer
 from tests.support.real.judged import judged
+from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
@@ -37,6 +39,17 @@ def test_a_quiet_bug_is_found_behind_a_crash_whose_replay_ends_at_it(folder):
     done = kingslayer(folder, "replay", summary["store"], f"--anomaly={number}")
     assert done.returncode == 1, done.stdout + done.stderr
     assert len(json.loads((folder / "store/latest/verdict.json").read_text())["faults"]) == 1
+
+
+def test_a_case_does_not_wait_for_the_server_that_its_own_crash_has_ended(folder):
+    """A known crash proves nothing new, so no early check would end that wait."""
+    scenario = '[scenario]\nmistake = "-"\nreaches = "-"\nnodes_min = 1\nin_seconds = true\n'
+    (folder / "faults.toml").write_text(scenario + PAUSE.format(0))
+    own_crash = "--own-crash=server: store.c:#: tick: Assertion `ok' failed."
+    summary = invalid(folder, "--option=loud=after-pause", own_crash)
+    events = map(json.loads, (folder / summary["store"] / "history.jsonl").read_text().splitlines())
+    (gave_up,) = (event["value"] for event in events if event["f"] == WAIT)
+    assert gives(gave_up["what"], "no fault left")
 
 
 def test_a_run_counts_the_faults_that_a_crash_loop_has_stopped(folder):
