@@ -130,7 +130,7 @@ def docs(page: str | None, wants_schema: bool = False) -> None:
     if wants_schema:
         if page is not None:
             raise UsageError("--schema takes no page", f"run `kingslayer docs --schema > {SCHEMA_FILE}`")
-        click.echo(schema(), nl=False)
+        say(schema().rstrip())
         return
 
     by_name = pages()
