@@ -4,6 +4,10 @@
 
 The figures are CPU seconds of kingslayer and QEMU together, because those depend less on the load than real time. Each
 round has another seed, because the seed chooses the emulated machine, and some machines cost much more than others.
+
+Whenever the guest switches to another process, QEMU has to look up its translated code and memory pages again, which
+takes about as long as running that code. So a seed costs more if it chooses precise timers, or operations that start
+one by one instead of in bursts. Faults that restart or trace servers cost more, too.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ etcd in network namespaces serves the default load of a run: 20 clients, 500 ope
 For crash-point, the agent sees every call, and a point is armed that never comes. For function-point, it traces
 every second period of 1.5 s, with a breakpoint in each of etcd's functions. Nothing is hit. The figures are medians of
 rounds that take turns.
+
+crash-point intercepts system calls with seccomp, which cannot tell a socket from a file. So each `write` to a socket
+also waits for the agent, and most of the cost is the agent's.
 """
 
 from __future__ import annotations
