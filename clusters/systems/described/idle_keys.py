@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 from kingslayer.clusters.systems.described.description import KEY_PLACES, Description
 from kingslayer.clusters.systems.described.operations import NEVER_REFUSED
+from kingslayer.text.work_lines import GROUPS
 
 _ORDINARY_NAMES: Final = ("name", "version", "server", "client", "status", "members", "peer", "join", "config", "env")
 """These keys of a description may well be variables or files of a server, too."""
@@ -62,12 +64,23 @@ def idle_keys(description: Description) -> Iterator[str]:
         for key in sorted(status.keys() - {"id", "roles", "atomic", "request"}):
             yield no_effect("status", key, "there is no `request`, so the client program answers")
 
+    yield from _idle_groups(description)
     yield from _misplaced_keys(description)
     if description.leaves_expiry_open:
         yield (
             f"{description.where('client.lock')} does not say whether an expired lock can be extended, so the suite "
             'does not test lock.final_expiry; add promises = ["final_expiry"], or without = ["final_expiry"]'
         )
+
+
+def _idle_groups(description: Description) -> Iterator[str]:
+    """Look for a misspelt group of `work_lines`. Without its `job`, a job that starts twice would pass."""
+    for pattern in description.server.work_lines:
+        for name in re.compile(pattern).groupindex:
+            is_referred_to = f"(?P={name})" in pattern
+            if name not in GROUPS and not is_referred_to:
+                where = description.where("server", "work_lines")
+                yield f"{where} has a group `{name}`, which has no effect; kingslayer reads only `job` and `shard`"
 
 
 def _misplaced_keys(description: Description) -> Iterator[str]:

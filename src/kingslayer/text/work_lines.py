@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+GROUPS: Final = ("job", "shard")
 
 
 class WorkLine(NamedTuple):
