@@ -23,7 +23,7 @@ from kingslayer.checkers.words import how_ended, seconds
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import NEVER_COMPLETES, History
-from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RUN, STATUS, Op
+from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RESTARTED, RUN, STATUS, Op
 from kingslayer.history.stalls import stalls, unstalled_parts
 from kingslayer.history.verdict import Verdict
 from kingslayer.platforms.signals import SIGHUP, SIGKILL, SIGQUIT, Signals
@@ -166,10 +166,11 @@ def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
     is_after_trouble = _first_trouble_ns(history) <= end.time_ns
     if is_after_trouble and end.alarm and end.alarm in logged:  # the checker of log patterns reports it
         return False
-    if end.code:
+    restarts = (event for event in history.non_client_events if (event.f, event.node) == (RESTARTED, op.node))
+    if end.code or any(restart.time >= end.time_ns for restart in restarts):
         return True
 
-    # If the node still answered before any fault could restart it, then only its start script has exited.
+    # If the node still answered before anybody could restart it, then only its start script has exited.
     first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
     return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
 

@@ -9,7 +9,7 @@ import pytest
 
 from kingslayer.checkers.every_run.server_ends import ServerEnds, interference
 from kingslayer.history.history import History
-from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RUN, STATUS
+from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RESTARTED, RUN, STATUS
 from kingslayer.platforms.signals import SIGKILL
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, stall
 from tests.checkers.histories import history as events_of
@@ -120,6 +120,13 @@ def test_a_start_script_may_end_if_its_daemon_serves() -> None:
     assert kinds(0, [Did("read", begin=6, end=7, node="n1")]) == []
     assert kinds(0, [Did("read", begin=6, end=7, node="n2")], [Did("read", begin=4, end=7, node="n1")]) == CRASH
     assert kinds(0, fault("kill", 5.5, 5.8), [Did("read", begin=6, end=7, node="n1")]) == CRASH
+
+
+@pytest.mark.parametrize(("node", "expected"), [("n1", CRASH), ("n2", [])])
+def test_an_answer_after_the_supervisors_restart_shows_no_daemon(node: str, expected: list[str]) -> None:
+    """The restart is recorded when the server is ready, which may be after its first answer."""
+    restart = Did(RESTARTED, begin=float("-inf"), end=8, process=f"{RESTARTED}:{node}", node=node)
+    assert kinds(0, [Did("read", begin=6, end=7, node="n1"), restart]) == expected
 
 
 def test_a_panic_and_its_exit_are_one_anomaly() -> None:
