@@ -33,6 +33,8 @@ from kingslayer.options.config import Schedule, When
 
 _END_LEASES: Final = frozenset((Effect.PAUSES, Effect.SKEWS_CLOCKS))
 SECOND_MS: Final = 1000
+STILL_ACTIVE: Final = "is still active"
+"""Part of the error of each injection that another fault has prevented."""
 _MAY_END_SERVERS: Final = frozenset(
     (
         *(Effect.RESTARTS, Effect.REPLACES_NODE, Effect.DAMAGES_DATA, Effect.SIGNALS),
@@ -388,7 +390,7 @@ class Nemesis:
                 continue
             free = [name for name in params.get("nodes", ()) if name not in reserved]
             if fault_family.cluster_wide or not free:
-                raise Definite(f"fault {number} ({other.family.name}) is still active on {', '.join(reserved)}")
+                raise Definite(f"fault {number} ({other.family.name}) {STILL_ACTIVE} on {', '.join(reserved)}")
             params = params | {"nodes": free}
         return params
 
@@ -396,7 +398,7 @@ class Nemesis:
         """Raise Definite if an active fault uses the same resource. A plan cannot foresee, for example, who leads."""
         for number, other in self._active.items():
             if resource := conflict(fault_family, nodes, other.family, other.nodes):
-                raise Definite(f"fault {number} ({other.family.name}) is still active, and also affects {resource}")
+                raise Definite(f"fault {number} ({other.family.name}) {STILL_ACTIVE}, and also affects {resource}")
 
     def _neighbours(self, number: int) -> list[Neighbour]:
         """Return the other active faults, which this fault must allow for when it changes or measures a node."""
