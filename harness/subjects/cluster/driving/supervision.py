@@ -37,9 +37,15 @@ def supervisor_of(
         return None
 
     async def may_start(name: str) -> bool:
+        ends = await cluster.nodes[name].ends()
+        # A start script that succeeded during the boot has left a daemon, which a second start would kill.
+        has_left_daemon = bool(ends) and ends[-1].code == 0 and ends[-1].ago_ns > recorder.now_ns()
+        if has_left_daemon:
+            return False
+
         if not own_crash:
             return True
-        causes = (Alarms(cluster.system).explain(end, 0).crash.cause for end in await cluster.nodes[name].ends())
+        causes = (Alarms(cluster.system).explain(end, 0).crash.cause for end in ends)
         if own_crash not in causes:
             return True
         end_faults()
