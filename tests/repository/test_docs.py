@@ -288,7 +288,7 @@ def test_python_is_typed(tmp_path: Path) -> None:
     files = []
     for page in PAGES:
         if code := "\n".join(blocks(page, "python")):
-            files.append(tmp_path / f"{page.stem.replace('-', '_')}.py")
+            files.append(tmp_path / f"page_{page.stem.replace('-', '_')}.py")  # pytest.py would hide pytest
             names = ", ".join(sorted(set(FIXTURES.values()) - {"str"}))
             files[-1].write_text(f"# mypy: {RELAXED}\nfrom kingslayer import {names}\n{annotated(code)}\n")
     assert files
