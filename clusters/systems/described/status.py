@@ -54,7 +54,10 @@ class StatusTable(RequestTable, kw_only=True):
     Without it, kingslayer asks [the client program](client-programs.md#methods), and the table may be empty.
     """
     role: str | None = None
-    """The [location](#results) of the node's role."""
+    """The [location](#results) of the node's role.
+
+    If the server reports none, as etcd, give the locations of `leader` and `id`: a node that names itself then leads.
+    """
     term: str | None = None
     """The location of its term."""
     leader: str | None = None
@@ -106,10 +109,16 @@ class StatusFetcher:
         self._program = program
         placeholders = description.placeholders
         self._request = RequestTemplate(settings, description.client, placeholders, where) if settings.request else None
+        # An id is either a path into the response, or a template such as "{index}".
+        id_path = settings.id if settings.id is not None and settings.id.startswith("/") else None
+        # A template cannot replace `role`: if it were off by one, a follower would pass for the leader.
+        self._leads_by_id = bool(settings.request and settings.role is None and settings.leader and id_path)
         role_source = settings.role if settings.request else description.client.program
-        if role_source is None:
+        if role_source is None and not self._leads_by_id:
             raise UsageError(
-                f"{where} needs the keys `request` and `role`", 'add request = "GET :7000/status" and role = "/role"'
+                f"{where} needs the keys `request` and `role`",
+                'add request = "GET :7000/status" and role = "/role"; '
+                "if the server reports no role, give the locations of `leader` and of its own `id`",
             )
 
         self.hint = _REQUEST_HINT if settings.request else _program_hint(description)
@@ -122,9 +131,7 @@ class StatusFetcher:
 
         texts = {"role": settings.role, "term": settings.term, "leader": settings.leader, "applied": settings.applied}
         templates.check(settings.id, placeholders, f"{where} id")
-        # An id is either a path into the response, or a template such as "{index}".
-        if settings.id is not None and settings.id.startswith("/"):
-            texts["id"] = settings.id
+        texts["id"] = id_path
 
         self._paths = {
             name: ResponsePath(text, placeholders, f"{where} {name}")
@@ -193,7 +200,7 @@ class StatusFetcher:
         term = self._integer(fields, "term", "term")
         applied = self._integer(fields, "applied", "applied index")
         leader = self.name_of(fields.get("leader"))
-        role = self._role(fields.get("role"))
+        role = self._role(leader == node.name if self._leads_by_id else fields.get("role"))
 
         # A leader should name itself. If its id is unknown, the key `id` is probably wrong.
         names_unknown_leader = leader is None and fields.get("leader") not in _NO_LEADER

@@ -200,6 +200,16 @@ def test_a_status_is_never_guessed(more, body, expected, talk, wording):
         assert talk(STATUS + more, use, reply(200, body))[0] == NodeStatus(*expected, atomic=True)
 
 
+@pytest.mark.parametrize(
+    ("lead", "role"), [(', "lead": "9"', "leader"), (', "lead": "8"', "follower"), ("", "follower")]
+)
+def test_without_a_role_the_node_that_names_itself_leads(lead, role, talk):
+    """The status of etcd has only the node's own id, and that of its leader."""
+    text = f'{RAW}\n[status]\nrequest = "GET /"\nleader = "/lead"\nid = "/me"'
+    status, _ = talk(text, lambda system: system.status(NODES[0]), reply(200, f'{{"me": "9"{lead}}}'))
+    assert status.role == role
+
+
 def test_a_wrong_request_is_found_on_the_new_cluster(talk, monkeypatch, wording):
     """A request that never gets a listed answer is an error of the description, before the run can call it stuck."""
     monkeypatch.setattr(first_calls, "PATIENCE_S", 0)
