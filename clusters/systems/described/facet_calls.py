@@ -75,7 +75,7 @@ async def use_register(call: FacetCaller, key: str, *, has_cas: bool = True, cre
         except OpError as error:  # the rest of the register can still be tested
             logging.getLogger(__name__).warning(
                 "warning: a cas could not create a key on the new cluster (%s), so the run may not test that; "
-                "`kingslayer try` shows the call",
+                "`kingslayer try` shows the call. For HTTP, add or correct the request `create`, or set create = false",
                 error,
             )
 
