@@ -65,7 +65,8 @@ class RequestTable(HttpDefaults, kw_only=True):
     An entry of `ok`, `no`, `fail` or `not_leader` is an HTTP status, or a status and a text that the body must contain:
     `no = [404, "200 false"]`. A response that is not listed leaves the outcome unknown. If several entries match, one
     with text beats a bare status, and then one of the request beats one of `[client]`. Any remaining tie goes to the
-    first of `not_leader`, `no`, `fail` and `ok`.
+    first of `not_leader`, `no`, `fail` and `ok`. So if only a success has a field, write `ok = "200 succeeded"` and
+    `no = 200`.
     """
 
     request: str
