@@ -215,10 +215,10 @@ def _scripts_of(failure: FailedRun, earlier: Sequence[RegressionCase], *, is_nam
     """
     shrunk_bugs = [case.bug for case in earlier if case.found.shrunk]
 
-    def rank(sighting: ScriptSighting) -> tuple[bool, bool, bool, tuple[int, ...]]:
+    def rank(sighting: ScriptSighting) -> tuple[bool, bool, bool, bool, tuple[int, ...]]:
         is_chosen = is_named and sighting.key == failure.sighting.anomaly.key
         has_case = any(bug.explains(sighting.traits) for bug in shrunk_bugs)
-        return sighting.needs_other_fault, not is_chosen, has_case, size(sighting.lines)
+        return sighting.needs_other_fault, not is_chosen, has_case, not sighting.is_whole, size(sighting.lines)
 
     sightings = script_sightings(failure.record, failure.sighting.summary, failure.history, failure.goal.bug)
     return [*{sighting.lines: sighting for sighting in sorted(sightings, key=rank)}.values()]

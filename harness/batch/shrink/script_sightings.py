@@ -28,6 +28,7 @@ class ScriptSighting(NamedTuple):
         traits: with only those requests that are steps. The player also gives holds back.
         lines: the script up to the end of the proof, with the faults that it has met.
         is_own_answer: a step after the first one sends the request whose answer was wrong.
+        is_whole: the lines have each kind of request of the proof. Otherwise the usual load has done a part of it.
         seconds: how long it took to play those lines.
         needs_other_fault: the proof spans a fault that the script alone would not meet.
     """
@@ -37,6 +38,7 @@ class ScriptSighting(NamedTuple):
     played: Played
     lines: Lines
     is_own_answer: bool
+    is_whole: bool
     seconds: float
     needs_other_fault: bool
 
@@ -77,12 +79,14 @@ def _on_script(sighting: BugSighting, played: Played, record: RunRecord, history
     since_ns = script_end_ns if faults_in(lines) else min(proof_begin_ns, script_end_ns)
 
     wrong_answer = history.events[anomaly.blame.event if anomaly.blame else max(anomaly.witness, default=0)]
+    proof = (history.events[event] for event in anomaly.witness)
     return ScriptSighting(
         key=anomaly.key,
         traits=sighting.traits._replace(circumstances=replace(circumstances, requests=requests)),
         played=played,
         lines=lines,
         is_own_answer=any(request.f == wrong_answer.f for request in script(*played.lines).requests[1:]),
+        is_whole=sent.issuperset(op.f for op in proof if isinstance(op.process, int)),
         seconds=took_ns / SECOND_NS,
         needs_other_fault=any(since_ns < fault.inject_ns < proof_end_ns for fault in history.faults),
     )

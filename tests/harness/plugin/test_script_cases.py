@@ -187,3 +187,13 @@ def test_a_bug_outside_of_scripts_has_no_script_to_shrink():
     config = RunConfig(**MEMORY, time_limit_s=2, options={"bug": "stale-reads"})
     run = session.run(config, STORE, has_report=False)
     assert shrink_script(run.folder.path, CASES, print, bug=Bug()) is None
+
+
+@pytest.mark.slow
+def test_a_script_that_leaves_a_part_of_the_proof_to_the_usual_load_is_shrunk_last():
+    """The load completes the tasks of scripts, too. So a script without `complete` can meet this bug by luck."""
+    mistake = "tasks: reopens completed tasks at a restart"
+    run = session.run(recoveries.config(mistake, recoveries.wrong_servers()[mistake]), STORE, has_report=False)
+    lines = []
+    shrink_script(run.folder.path, CASES, lines.append, bug=Bug(promises=("tasks.final_completion",)))
+    assert "complete" in next(line for line in lines if line.startswith("shrinking its script"))
