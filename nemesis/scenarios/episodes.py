@@ -20,7 +20,7 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.conditions import draw
 from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
-from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps, opening, subset_of
+from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps, on_the_only_node, opening, subset_of
 from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, Timings, episodes_of, lacking, steps_of
 from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
@@ -120,7 +120,8 @@ def plan_scenario(
     def step_of(fault: MixedFault) -> Step:
         """Choose the parameters of a fault of the mix. Its times are placeholders, which the mix replaces."""
         table = resolved(ScenarioFault(kind=fault.kind, at=0, lasts=1, params=fault.params), "[mix]")
-        return checked_step(f"{name}: [mix]", table, nodes, RUN_S_MAX, random)
+        step = checked_step(f"{name}: [mix]", table, nodes, RUN_S_MAX, random)
+        return on_the_only_node(step, nodes[0]) if mix and mix.swarm and len(nodes) == 1 else step
 
     def episode() -> list[Step]:
         """Draw the faults of the next episode, with times from its start."""

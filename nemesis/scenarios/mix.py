@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from kingslayer.nemesis.families import FAMILIES
 from kingslayer.nemesis.schedule.overlap import check_count, conflict_of_steps
 from kingslayer.nemesis.schedule.plan import INTERVAL_S_MIN
+from kingslayer.nemesis.targets import LEADER
 from kingslayer.options.config import Step
 
 Time = Annotated[float, msgspec.Meta(ge=0.01, le=1000)]
@@ -89,6 +90,14 @@ def subset_of(mix: Mix, missing: Collection[str], random: Random) -> Mix:
     if chosen.isdisjoint(ABSENCES):
         chosen.add(min(ranks, key=lambda kind: (kind not in ABSENCES, ranks[kind])))
     return replace(mix, faults=[fault for fault in candidates if fault.kind in chosen])
+
+
+def on_the_only_node(step: Step, node: str) -> Step:
+    """Return a fault on the leader as one on a single server. Then the plan sees which faults cannot overlap."""
+    if step.params.get("target") != LEADER:
+        return step
+    params = {name: value for name, value in step.params.items() if name != "otherwise"}
+    return replace(step, params=params | {"target": "one", "nodes": [node]})
 
 
 def opening(mix: Mix, step_of: Callable[[MixedFault], Step], failover_s: float, random: Random) -> list[Step]:

@@ -1,6 +1,7 @@
 """The faults of swarm runs, and the settings that a cluster draws, as data."""
 
 from collections import Counter
+from itertools import pairwise
 
 import pytest
 
@@ -44,6 +45,13 @@ def test_a_single_server_gets_the_faults_that_it_can_have():
     kinds = {step.kind for seed in SEEDS for step in planned(seed, nodes=1).steps}
     assert {"kill", "pause"} <= kinds
     assert "partition" not in kinds
+
+
+def test_the_faults_that_stop_a_single_server_never_overlap():
+    """Each of them hits the leader. One that meets another is left out, and the burst may then not count."""
+    for seed in SEEDS:
+        stops = [step for step in planned(seed, nodes=1).steps if step.kind in ("kill", "pause", "power")]
+        assert all(earlier.stop_s <= later.start_s for earlier, later in pairwise(stops))
 
 
 @pytest.mark.parametrize(("every_nth", "status"), [(2, "valid"), (4, "unknown")])
