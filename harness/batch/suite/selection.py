@@ -87,9 +87,6 @@ def _chosen(tests: Sequence[SuiteTest], seed: int) -> list[SuiteTest]:
         promise_scenarios.remove(POWER.scenario)  # a walk has power failures, too
     for_promises = [test for test in ordered if test not in always and test.scenario in promise_scenarios]
 
-    if is_suite_full and any(test.scenario == SWARM for test in always):
-        free_places -= 1  # the swarm run takes the place of a test that the seed would choose
-
     chosen = always + for_promises
     others = [test for test in ordered if test not in chosen and test.scenario != SWARM]
     Random(f"rotation-{seed}").shuffle(others)  # noqa: S311 - reproducible, not secret
