@@ -164,7 +164,7 @@ def test_cases_come_after_the_short_suite_and_get_only_a_share(pytester, monkeyp
     monkeypatch.setattr(RunJournal, "now_s", now_s)
     written(RUN, bug=STALE, found=Found(hits=1, tries=100))
     pytester.inline_run(*SESSION, "--cluster-full", "--cluster-budget=40s")
-    assert ["case" in json.loads(line) for line in journal()] == [False, False, False, True]
+    assert ["case" in json.loads(line) for line in journal()] == [False, False, False, False, True]
     assert "short suite" in overview().headline()
 
 
@@ -265,10 +265,10 @@ def test_equal_sessions_that_begin_together_get_a_journal_each(monkeypatch):
 
 
 def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
-    """The last quarter of the budget gives a case, which the page links, the ending names, and `triage` adopts."""
+    """The last tenth of the budget gives a case, which the page links, the ending names, and `triage` adopts."""
     result = pytester.runpytest(*JOB, *BUG)
     (case,) = pytester.path.glob("store/session-*/cases/*.case.toml")
-    assert len(journal()) == 3
+    assert len(journal()) == 4
     assert read_case(case).found.shrunk
     assert f'href="cases/{case.name}"' in (LATEST / "results.html").read_text()
     result.stdout.fnmatch_lines([f"next: kingslayer replay {case.relative_to(pytester.path)}"])
@@ -380,13 +380,13 @@ def test_a_case_seems_fixed_only_with_evidence_from_each_build(pytester):
 
 
 def test_a_night_shrinks_only_within_its_time(monkeypatch):
-    """A budget's last quarter goes to the bug, but a short night without a budget is not prolonged."""
+    """A budget's last tenth goes to the bug, but a short night without a budget is not prolonged."""
     monkeypatch.setattr(batch, "median", lambda _: 0)
     bug = 'options = { bug = "stale-reads" }'
     assert night(row=bug).new[0].next_command().startswith("kingslayer shrink")
 
-    results = night('for = "40s"', bug)
-    assert results.verdicts == {"invalid": 3}
+    results = night('for = "100s"', bug)
+    assert results.verdicts == {"invalid": 9}
     assert read_case(Path(results.new[0].case)).found.shrunk
     assert not Path("regressions").exists()
 

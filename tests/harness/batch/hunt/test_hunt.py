@@ -165,9 +165,8 @@ def test_a_scenario_gets_its_workloads_and_small_settings():
     """A scenario in a hunt keeps its own timeout, and has enough nodes."""
     configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
     assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.first_choices()}
-    assert {(each.options["entries"], each.op_timeout_s) for each in configs} == {
-        ("20", RunConfig(system="").op_timeout_s)
-    }
+    assert {each.options["entries"] for each in configs} == {"10", "20"}
+    assert {each.op_timeout_s for each in configs} == {RunConfig(system="").op_timeout_s}
     assert {each.nodes for each in configs} == {3, 4, 5}
 
 
@@ -264,10 +263,10 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
     monkeypatch.setattr(batch, "shrink", shrink)
     assert not hunt(10, "register").is_finished
     results = hunt(10, "register")
-    assert (len(configs), kinds) == (5, ["stale read", "stuck", "stuck"])
+    assert (len(configs), kinds) == (9, ["stuck", "stale read", "stale read"])  # the rare one comes first
     assert [(each.kinds, each.test) for each in results.tried] == [
-        (("stale read", "lost update"), "stale read.py"),
         (("stuck",), "stuck.py"),
+        (("stale read", "lost update"), "stale read.py"),
     ]
     assert (results.exit_code, results.is_finished, [each.kind for each in results.known]) == (1, True, ["denied"])
 
@@ -278,7 +277,7 @@ def test_a_known_panic_hides_no_other(monkeypatch):
     monkeypatch.setattr(batch, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nplace = "defrag"')
     results = hunt(8)
-    assert [(each.place, each.hits) for each in results.known] == [("defrag", 2)]
+    assert [(each.place, each.hits) for each in results.known] == [("defrag", 4)]
     assert [(each.kinds, each.place) for each in results.tried] == [
         (("panic",), "compact"),
         (("panic",), "apply"),
@@ -315,8 +314,9 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
 
     monkeypatch.setattr(batch, "shrink", shrink)
     monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
-    results = hunt(24, "register")
-    assert (sum(results.verdicts.values()), spent_s) == (12, [6, 6])
+    monkeypatch.setattr(batch.Batch, "run_s", lambda _: 2)  # a bug gets the time of four runs
+    results = hunt(100, "register")
+    assert (sum(results.verdicts.values()), spent_s) == (88, [8, 4])
     assert [bool(each.test) for each in results.tried] == [True, True, False]
     assert f"kingslayer shrink {results.tried[2].store}" in results.tried[2].rates[0]
 
