@@ -1,4 +1,4 @@
-"""The benchmarks. docs/benchmarks.md shows their results.
+"""The benchmarks. docs/benchmarks.md shows the results that matter most to users.
 
 The folders here hold the long searches, which README.md lists.
 
