@@ -35,7 +35,7 @@ class Combining:
 
 
 class Instruments:
-    """Lets faults take turns with what measures them: the test packets between nodes, and each node's test write."""
+    """Lets faults take turns with what measures them: the test packets, and each node's test write."""
 
     def __init__(self) -> None:
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -45,13 +45,13 @@ class Instruments:
         """Reserve the measurements that one fault needs for its injection or its heal.
 
         Concurrent faults would consume each other's test packets, or disturb each other's test writes. `family.uses`
-        names the tools that a fault needs, and "probes" are the test packets. A fault that is not `cluster_wide` sends
-        them only between the clients and its own nodes, and takes no lock for that.
+        names the tools that a fault needs, and "probes" are the test packets. A node reports all that have arrived
+        at once, so even faults on different links must take turns.
         """
         names: set[str] = set()
         if "disk" in family.uses:
             names.update(nodes)
-        if "probes" in family.uses and family.cluster_wide:
+        if "probes" in family.uses:
             names.add(_TEST_PACKETS)
 
         async with AsyncExitStack() as stack:
