@@ -216,7 +216,7 @@ class RunShipped(RunWorkload):
             if error.cause is Cause.BOOT_FAILED and is_resized:
                 failure = str(error).splitlines()[0]
                 pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on them: {failure}")
-            if error.cause is not Cause.FAULT_MISSED or not run.may_miss:
+            if not run.has_missed(error.cause):
                 raise
             missed = error
 

@@ -18,6 +18,7 @@ from kingslayer.harness.batch.suite.entry import Function, SuiteTest
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, with_options
 from kingslayer.harness.subjects.cluster.driving.scenario import suited, with_small
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.history.causes import Cause
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.conditions import CONDITIONS, FEW, OF_SCENARIO
@@ -64,6 +65,14 @@ class PlannedRun(msgspec.Struct, frozen=True):
     def id(self) -> FurtherRun:
         """Its test and its seed offset. A second attempt has those of the first."""
         return FurtherRun(self.test.id, self.seed_offset)
+
+    def has_missed(self, cause: Cause | None) -> bool:
+        """Return whether a run that could not be judged for this cause skips its test, instead of failing it.
+
+        A drawn load under dense faults may leave a correct server no time for one kind of operation.
+        """
+        is_starved = bool(self.drawn) and cause is Cause.TOO_FEW_OPERATIONS
+        return self.may_miss and (cause is Cause.FAULT_MISSED or is_starved)
 
     def second_attempt(self) -> Self | None:
         """Return a longer run, for the case that this one misses; None if it gets none."""

@@ -12,6 +12,7 @@ from kingslayer.harness.batch.suite.plan import SuiteOptions, long_runs_early, p
 from kingslayer.harness.batch.suite.planned_run import MIX_S_MIN, RATE, SCRIPTS, STRETCH
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, configure
 from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
@@ -79,6 +80,14 @@ def test_the_swarm_runs_of_a_night_differ_and_get_no_second_attempt():
     assert len({str(run.drawn) for run in further}) > 1
     assert [run.second_attempt() for run in further] == [None] * 4
     assert plan.run_of(test).second_attempt() is not None
+
+
+def test_only_a_swarm_run_with_a_drawn_load_may_starve():
+    plan = plan_of()
+    swarm = next(test for test in plan.short if test.scenario == "swarm")
+    drawn = plan.run_of(swarm, seed_offset=1)
+    assert {cause for cause in Cause if drawn.has_missed(cause)} == {Cause.FAULT_MISSED, Cause.TOO_FEW_OPERATIONS}
+    assert {cause for cause in Cause if plan.run_of(swarm).has_missed(cause)} == {Cause.FAULT_MISSED}
 
 
 def test_a_long_run_starts_early():
