@@ -11,15 +11,23 @@ import pytest
 from kingslayer.coordinator.machine.keys import KeyChange
 from kingslayer.coordinator.node.watches import PART_CHARACTERS, ClientWatch
 from tests.support.local.local_coordinator import Asking
-from tests.support.local.local_node import LocalNode
+from tests.support.local.local_node import LocalNode, booted
+from tests.support.local.registers import REGISTERS
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
-def node(coordinator: LocalNode) -> Iterator[Asking]:
+def own_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
+    """A coordinator for these tests alone. On a shared one, the leases of other tests expire, and change the state."""
+    with booted(REGISTERS["coordinator"].system(), tmp_path_factory.mktemp("statuses"), network=192) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def node(own_server: LocalNode) -> Iterator[Asking]:
     """A node with a lock that is held, a lease that has ended, and tasks in all states."""
-    asking = Asking(coordinator)
+    asking = Asking(own_server)
     asking.done("POST", "/keys/held", {"value": 1, "ttl_s": 3600})
     asking.ended = asking.done("POST", "/keys/ended", {"value": 1, "ttl_s": 3600})["lease"]
     asking.done("DELETE", f"/leases/{asking.ended}")

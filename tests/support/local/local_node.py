@@ -23,7 +23,7 @@ class LocalNode:
     """A node on this host's loopback: a real server process, and as much of the protocol as booting needs.
 
     Args:
-        network: 64 or 128, for a second node of one process.
+        network: 64, 128 or 192, for further nodes of one process.
     """
 
     name = "n1"
