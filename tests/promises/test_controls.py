@@ -16,6 +16,7 @@ def test_each_situation_has_a_control(situation):
     assert situation in FIRST, "add a server with its typical mistake to benchmarks/generated/controls.py"
 
 
+@pytest.mark.timeout(900)  # a simulated run waits only for the CPU, which it may share with many real clusters
 @pytest.mark.parametrize(
     "controls",
     [
