@@ -1,7 +1,7 @@
 //! Sends a pipeline whose DELETE the relay refuses, and waits for a notification: `driver URL`.
 
 use std::future::poll_fn;
-use tokio_postgres::{error::SqlState, AsyncMessage, Error, NoTls};
+use tokio_postgres::{AsyncMessage, Error, NoTls, error::SqlState};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
