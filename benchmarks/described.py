@@ -55,7 +55,7 @@ def main(nodes: int = 3, rounds: int = 3, seconds: float = 5.0) -> None:
     with tempfile.TemporaryDirectory() as folder:
         files = {"HTTP requests": EXAMPLE / "kingslayer.toml"}
         if rustc := shutil.which("rustc"):
-            subprocess.run([rustc, "-O", EXAMPLE / "client.rs"], cwd=folder, check=True)  # noqa: S603
+            subprocess.run([rustc, "--edition=2024", "-O", EXAMPLE / "client.rs"], cwd=folder, check=True)  # noqa: S603
             files["client program"] = Path(shutil.copy(EXAMPLE / "by_program.toml", folder))
         else:
             print("no client program: rustc is not installed")

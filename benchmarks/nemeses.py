@@ -86,7 +86,7 @@ async def row(cluster: Cluster, fault_family: Family, of_kind: Sequence[Mapping[
     """
     took: dict[str, list[float]] = {phase: [] for phase in PHASES}
     for params in of_kind:
-        aimed = await aim(params, cluster)
+        aimed = await aim(params, cluster.leader)
         fault = fault_family.make(cluster, {**params, **({"nodes": aimed["nodes"]} if aimed else {})})
         wrong = ""
         try:

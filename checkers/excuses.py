@@ -13,6 +13,7 @@ from collections.abc import Hashable
 from enum import Enum
 from typing import Final, NamedTuple
 
+from kingslayer.checkers.every_run.crashes import Crash
 from kingslayer.checkers.findings import Finding
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import LEAVES_DAMAGE, Effect
@@ -32,14 +33,16 @@ class SymptomKind(Enum):
 
     EXIT = "server ends", "an exit"
     ABORT = "server ends", "an abort"
-    SEGFAULT = "server ends", "a segmentation fault"
-    MISTAKE = "server ends, log patterns", "a programming error, such as a nil pointer, or a failed assertion"
+    TRAP = "server ends", "a bus error or an illegal instruction"
+    SEGFAULT = "server ends", "a segmentation fault, a nil pointer or an arithmetic exception"
+    MISTAKE = "server ends, log patterns", "another programming error, or a failed assertion"
     KILLED_CHILD = "server ends", "a start script that reports a signal, such as exit code 137"
+    STEP_DOWN = "server ends", "the exit of an orchestrator's replaced leader, during or soon after a fault"
     DECLARED_END = "server ends", "an end that `stops_by_design` or `log_excuses` allows"
     BUSY_PORT = "server ends, log patterns", "a busy port, if the server has not served since its start"
     PANIC = "log patterns", "a panic that the server has asked for, or an error that it has not caught"
     OWN_PATTERN = "log patterns", "a line that matches the system's `log_patterns`"
-    DECLARED_LINE = "log patterns", "a line that matches `log_excuses`"
+    DECLARED_LINE = "log patterns", "a line that matches `log_excuses`, or a child in `children_may_crash`"
     LOWER_TERM = "single leader", "a node that reports a lower term than before"
     FORGOTTEN_TERM = "single leader", "a node that reports a term below one in which it led"
     LAG = "catch-up", "a replica that stays behind"
@@ -75,7 +78,7 @@ class Excuse(NamedTuple):
 
 
 _DELIBERATE_STOPS: Final = (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC)
-_ANY_STOP: Final = (*_DELIBERATE_STOPS, SymptomKind.SEGFAULT, SymptomKind.MISTAKE)
+_ANY_STOP: Final = (*_DELIBERATE_STOPS, SymptomKind.TRAP, SymptomKind.SEGFAULT, SymptomKind.MISTAKE)
 
 EXCUSES: Final = (
     Excuse(
@@ -145,6 +148,7 @@ EXCUSES: Final = (
         "the server may have run on damaged files",
     ),
     Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (SymptomKind.ASKED_DIGEST,), "a change may be half applied"),
+    Excuse((), None, (SymptomKind.STEP_DOWN,), "a leader may exit when it has lost its lease"),
     Excuse((), None, (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE), "the system declares it harmless"),
     Excuse(
         (),
@@ -175,6 +179,7 @@ class Symptom(NamedTuple):
         born_ns: when the server process had started.
         line: for a line of a log, ("node/log", offset). A line has no time, so its offset places it among the faults.
         bug: anomalies with the same value are reported as one.
+        crash: what identifies it, if it is a server's end or an alarm.
     """
 
     seen: str
@@ -188,6 +193,7 @@ class Symptom(NamedTuple):
     born_ns: int = NEVER_COMPLETES
     line: tuple[str, int] | None = None
     bug: Hashable = None
+    crash: Crash | None = None
 
 
 def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
@@ -211,6 +217,9 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
                 continue
             if SymptomKind.EXIT in excuse.kinds and fault.params.get("must_stay_up"):
                 continue
+            # A full disk makes calls fail, and raises SIGBUS in a mapped file. It leads no pointer astray.
+            if SymptomKind.SEGFAULT in symptom.kinds and _fills_disk(fault):
+                continue
             if excuse.ends_with_recovery and _has_recovered(history, fault, symptom):
                 continue
             return excuse, fault
@@ -225,11 +234,16 @@ def _is_crash_with_lease(fault: FaultWindow, symptom: Symptom) -> bool:
     return is_brief or fault.has(Effect.SKEWS_CLOCKS)
 
 
-def must_outlive(history: History, node: str | None, shortage: str) -> bool:
-    """Return whether an error of the machine is a full disk that a fault made, and that the server must outlive."""
+def _fills_disk(fault: FaultWindow) -> bool:
+    return fault.kind == "disk" and fault.params.get("trouble") == "full"
+
+
+def must_outlive(history: History, node: str | None, shortage: str, *, is_segfault: bool = False) -> bool:
+    """Return whether an error of the machine is a full disk that a fault made, and that does not explain a crash."""
     if shortage.lower() != "no space left":
         return False
-    return any(fault.params.get("must_stay_up") and fault.may_hit(node or "") for fault in history.faults)
+    faults = (fault for fault in history.faults if fault.may_hit(node or ""))
+    return any(fault.params.get("must_stay_up") or (is_segfault and _fills_disk(fault)) for fault in faults)
 
 
 def born_ns(history: History, node: str, at_ns: int) -> int:

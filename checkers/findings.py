@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
@@ -31,6 +32,7 @@ class Finding(NamedTuple):
         why: what is wrong with that answer, as a short sentence.
         promise: the promise that it breaks, where its kind does not tell.
         premise: by default, that its kind's freedoms were not used between its first and its last event.
+        crash: what identifies it, if it is a crash. Each different crash is reported.
     """
 
     kind: str
@@ -45,6 +47,7 @@ class Finding(NamedTuple):
     place: str = ""
     promise: Promise | None = None
     premise: Premise | None = None
+    crash: Hashable = None
 
     @property
     def seen_ns(self) -> int:
@@ -91,7 +94,7 @@ def verdict_of(
     """Return a checker's verdict: invalid if there is any finding, unknown if a check is missing, else valid.
 
     The anomalies are in the order in which they were seen. If there are more than MAX_REPORTED, the first of each kind
-    is always among those reported, and a reason says how many are not.
+    and of each crash is always among those reported, and a reason says how many are not.
 
     Args:
         checker: the checker's name.
@@ -108,7 +111,7 @@ def verdict_of(
     distinct = first_of_each(all_findings, *one_for_each) if one_for_each else all_findings
     reported = _to_report(distinct)
     reported_ids = {id(finding) for finding in reported}
-    unreported = [finding for finding in all_findings if id(finding) not in reported_ids][:MAX_UNREPORTED]
+    unreported = _sample([finding for finding in all_findings if id(finding) not in reported_ids])
     left_out = len(distinct) - len(reported)
     more = [f"{left_out} more {'anomaly was' if left_out == 1 else 'anomalies were'} found"] if left_out else []
 
@@ -134,16 +137,34 @@ def verdict_of(
 
 
 def _to_report(findings: Sequence[Finding]) -> list[Finding]:
-    """Return the first finding of each kind, so that no rare kind is hidden, and further ones up to MAX_REPORTED."""
-    first_of_kind: dict[str, Finding] = {}
+    """Return the first finding of each kind and crash, so that no rare one is hidden, and more up to MAX_REPORTED."""
+    first_of_kind: dict[Hashable, Finding] = {}
     others = []
     for finding in findings:
-        if finding.kind in first_of_kind:
+        kind = finding.kind, finding.crash
+        if kind in first_of_kind:
             others.append(finding)
         else:
-            first_of_kind[finding.kind] = finding
+            first_of_kind[kind] = finding
     room = max(0, MAX_REPORTED - len(first_of_kind))
     return sorted([*first_of_kind.values(), *others[:room]], key=attrgetter("seen_ns"))
+
+
+def _sample(findings: Sequence[Finding]) -> Sequence[Finding]:
+    """Return at most MAX_UNREPORTED findings, from the whole run. A frequent bug must not fill all places early on."""
+    if len(findings) <= MAX_UNREPORTED:
+        return findings
+
+    by_kind: dict[Hashable, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        by_kind[finding.kind, finding.promise and finding.promise.name, finding.place].append(finding)
+
+    # The rare kinds come first, and leave their unused places to the frequent ones.
+    sample: list[Finding] = []
+    for done_count, alike in enumerate(sorted(by_kind.values(), key=len)):
+        count = min(len(alike), max(1, (MAX_UNREPORTED - len(sample)) // (len(by_kind) - done_count)))
+        sample += (alike[number * len(alike) // count] for number in range(count))
+    return sorted(sample, key=attrgetter("seen_ns"))
 
 
 def _anomaly(checker: str, finding: Finding) -> Anomaly:

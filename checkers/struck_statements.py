@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from kingslayer.checkers.words import seconds
 from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
-from kingslayer.history.op import STRUCK, freeze
+from kingslayer.history.op import FIND_LEADER, STRUCK, freeze
 from kingslayer.history.verdict import Anomaly
 from kingslayer.primitives import roles
 
@@ -70,7 +70,8 @@ def with_statements(anomalies: Sequence[Anomaly], unreported: Sequence[Anomaly],
     if not hits:
         return [*anomalies]
 
-    operations = [*history.operations()]
+    # kingslayer's own search for the leader is open most of the time, and makes no node send a statement.
+    operations = [op for op in history.operations() if op.invocation.f != FIND_LEADER]
     _match(hits, operations)
     by_key = defaultdict(list)
     for operation in operations:

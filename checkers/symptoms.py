@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from kingslayer.checkers.excuses import Symptom, excuse_for
+from kingslayer.checkers.excuses import Excuse, Symptom, excuse_for
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.history import checks
-from kingslayer.history.history import History
+from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.verdict import Verdict
 
 
@@ -38,20 +38,19 @@ def judged(
     for symptom in symptoms:
         if excuse := excuse_for(history, symptom):
             excuse_row, fault = excuse
-            by_fault = f" by fault {fault.fault} ({fault.kind})" if fault else ""
-            why = f"{symptom.seen}. That is excused{by_fault}: {excuse_row.why}"
-            check = checks.excused(checker, why, [fault.fault] if fault else [])
-            similar_checks[excuse_row, check.faults, symptom.nodes].append(check)
+            check = _excused(checker, symptom, excuse_row, fault)
+            similar_checks[excuse_row, check.faults, symptom.nodes, _identity(symptom)].append(check)
         elif symptom.finding and not symptom.doubt:
             of_same_bug = findings_by_bug[symptom.seen if symptom.bug is None else symptom.bug]
-            if symptom.finding not in of_same_bug[-1:]:  # several symptoms in a row may share one finding
-                of_same_bug.append(symptom.finding)
+            finding = symptom.finding._replace(crash=symptom.crash)
+            if finding not in of_same_bug[-1:]:  # several symptoms in a row may share one finding
+                of_same_bug.append(finding)
         else:
             why = f"{symptom.seen}. That is no proof: {symptom.doubt}"
             similar_checks[symptom.doubt, symptom.nodes].append(checks.not_checked(checker, why, symptom.cause))
 
     # Report the first of each group, with the size of the group.
-    symptom_checks = [replace(first, why=_first_of(first.why, more)) for first, *more in similar_checks.values()]
+    symptom_checks = [_counted(similar) for similar in similar_checks.values()]
     anomalies = [
         *found,
         *(first._replace(summary=_first_of(first.summary, more)) for first, *more in findings_by_bug.values()),
@@ -67,6 +66,29 @@ def judged(
         situations=situations,
         one_for_each=one_for_each,
     )
+
+
+def _excused(checker: str, symptom: Symptom, excuse: Excuse, fault: FaultWindow | None) -> checks.Check:
+    """Return the check that says what was seen, and why that is no anomaly."""
+    by_fault = f" by fault {fault.fault} ({fault.kind})" if fault else ""
+    crash = None
+    if symptom.crash is not None:
+        reason = f"fault {fault.fault} ({fault.kind}): {excuse.why}" if fault else excuse.why
+        crash = checks.ExcusedCrash(symptom.nodes[0], symptom.seen, reason)
+    why = f"{symptom.seen}. That is excused{by_fault}: {excuse.why}"
+    return checks.excused(checker, why, [fault.fault] if fault else [], crash)
+
+
+def _identity(symptom: Symptom) -> Hashable:
+    """Return what tells an excused crash from the others with the same excuse; None for any other symptom."""
+    return None if symptom.crash is None else symptom.bug
+
+
+def _counted(similar: Sequence[checks.Check]) -> checks.Check:
+    """Return the first of some similar checks, with their number."""
+    first, *more = similar
+    crash = replace(first.crash, count=len(similar)) if first.crash else None
+    return replace(first, why=_first_of(first.why, more), crash=crash)
 
 
 def _first_of(text: str, others: Sequence[object]) -> str:

@@ -192,7 +192,7 @@ class OnStores(AtStores):
         details = await log_sizes(self._cluster, self._cluster.nodes)
         for group in self.groups:
             params = with_targets(self._params, group.store.members)
-            params |= await aim(params, group)
+            params |= await aim(params, group.leader)
             if "note" in params:
                 details["note"] = params.pop("note")
             if len(self.groups) == 1:

@@ -14,9 +14,11 @@ from kingslayer.api.errors import Definite, FaultError, ImpossibleFault
 from kingslayer.api.protocols import Cluster
 from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
+from kingslayer.nemesis.lease_matches import are_about_one_thing, labels
 from kingslayer.nemesis.measure import log_sizes
 from kingslayer.nemesis.services import revive
 from kingslayer.nemesis.statement_relays import Relays
+from kingslayer.promises.store_situations import UNRELATED_HITS
 
 POLL_S: Final = 0.1
 ACTIONS: Final = ("refuse", "lose", "delay")
@@ -47,6 +49,7 @@ class AtLease:
         self._within_s = within_s
         self._key = lease_key(cluster, action)
         self._relays = Relays(cluster, hold_s=0.0, leaves_open=False, naming=self._key)
+        self._evidence: dict[str, Any] = {}
 
     async def inject(self) -> dict[str, Any]:
         """Arm the relays, and wait until they have hit a request.
@@ -90,5 +93,12 @@ class AtLease:
 
     async def heal(self) -> dict[str, Any]:
         """Let all requests pass, also those that hang. Restart the nodes that have exited."""
+        report = await self._relays.report()
+        hit = {statement for _, statement in report.hits}
+        lease_matches = [match for match in report.matches if not match.is_spared]
+        if not are_about_one_thing(hit, lease_matches):
+            # A second attempt to heal finds the relays released, so keep this.
+            self._evidence[UNRELATED_HITS] = labels(match for match in lease_matches if match.statement in hit)
+
         await self._relays.release()
-        return await revive(self._cluster, self._nodes)
+        return self._evidence | await revive(self._cluster, self._nodes)

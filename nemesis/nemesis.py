@@ -28,11 +28,12 @@ from kingslayer.nemesis.measure import FaultLost, NothingToHit, log_sizes, state
 from kingslayer.nemesis.schedule.moments import SUCCESSOR, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.supervisor import Supervisor
-from kingslayer.nemesis.targets import aim, placed, renamed
+from kingslayer.nemesis.targets import aim, depends_on_order, placed, renamed
 from kingslayer.options.config import Schedule, When
 
 _END_LEASES: Final = frozenset((Effect.PAUSES, Effect.SKEWS_CLOCKS))
 SECOND_MS: Final = 1000
+LEADER_POLL_S: Final = 0.05
 STILL_ACTIVE: Final = "is still active"
 """Part of the error of each injection that another fault has prevented."""
 _MAY_END_SERVERS: Final = frozenset(
@@ -87,6 +88,8 @@ class Nemesis:
         uses_new_defaults: whether `Family.new_defaults` apply.
         has_leases: whether the nodes elect their leader through a store. A leader may then exit when it loses its
             lease, and is started again.
+        leader_wait_s: how long a fault that depends on the leader waits until one is known, before it is left out.
+            With 0, another node stands in for an unknown leader.
 
     Attributes:
         longest_s: the time from injection to heal of the longest fault so far.
@@ -104,9 +107,11 @@ class Nemesis:
         *,
         uses_new_defaults: bool = False,
         has_leases: bool = False,
+        leader_wait_s: float = 0.0,
     ) -> None:
         self.supervisor: Supervisor | None = None
         self._has_leases = has_leases
+        self._leader_wait_s = leader_wait_s
         self._uses_new_defaults = uses_new_defaults
         self._survivors: set[str] = set()
         self._fallback = fallback
@@ -121,6 +126,7 @@ class Nemesis:
         self._moments: dict[int, Moment] = {}
         self._decided: dict[int, dict[str, Any]] = {}
         self._ranks: dict[int, dict[str, str]] = {}
+        self._leaderless_episodes: set[int] = set()
         self._ranking = asyncio.Lock()
         self._instruments = Instruments()
 
@@ -141,7 +147,7 @@ class Nemesis:
 
         Raises:
             Definite: there is no fault: the trigger event did not occur in time, another active fault uses the same
-                resource, or the fault found no target.
+                resource, the fault found no target, or it needs a leader and none is known.
             FaultError: the fault did not take effect. It counts as active until it is healed.
             UsageError: the parameters are wrong.
         """
@@ -257,14 +263,18 @@ class Nemesis:
         await self._restart_late_deaths()
 
         # A schedule may name a node by its rank, as the node of the trigger event, or as the leader.
-        params = renamed(params, await self._ranks_in(value.get("episode", 0)))
+        episode = value.get("episode", 0)
+        params = renamed(params, await self._ranks_in(episode))
+        has_unknown_ranks = episode in self._leaderless_episodes and GROUP not in params
+        if has_unknown_ranks and depends_on_order(params, [*self._nodes.nodes]):
+            raise self._no_leader()
         trigger: dict[str, Any] = {}
         if moment := self._moments.get(number):
             params = placed(params, moment.node)
             trigger = {"moment": {"node": moment.node} | moment.said}
 
         group = self._roles[fault_family.role] if fault_family.role else self._nodes
-        targets = {} if GROUP in params else await aim(params, group)  # a store finds its own leader
+        targets = {} if GROUP in params else await self._aim(params, group)  # a store finds its own leader
         if targets:
             params["nodes"] = targets["nodes"]
         params = self._sparing_reserved(fault_family.given(params), params)
@@ -320,6 +330,40 @@ class Nemesis:
             details |= {"target": "", "note": ""}
         measured = {"evidence": evidence, "effects": [*map(str, active.effects)]}
         return {"kind": fault_family.name} | params | trigger | details | measured
+
+    async def _aim(self, params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[str, Any]:
+        """Return the result of `aim`. Raise Definite if the fault has waited for a leader in vain."""
+        if group is not self._nodes or not self._waits_for_leader:
+            return await aim(params, group.leader)
+
+        async def require_leader() -> str:
+            leader = await self._find_leader()
+            if leader is None:
+                raise self._no_leader()
+            return leader
+
+        if params.get("shape") == "isolate-leader":  # such a fault looks the leader up by itself
+            await require_leader()
+        return await aim(params, require_leader)
+
+    @property
+    def _waits_for_leader(self) -> bool:
+        """Whether an unknown leader is worth a wait. Replicas may report a status, and never have a leader."""
+        has_leaders = self._has_leases or (self._watcher is not None and self._watcher.has_seen_leader)
+        return has_leaders and self._leader_wait_s > 0
+
+    async def _find_leader(self) -> str | None:
+        """Return the leader. If none is known, an election may be under way, or the leader's answer was slow."""
+        clock = asyncio.get_running_loop().time
+        end_s = clock() + self._leader_wait_s
+        leader = await self._nodes.leader()
+        while leader is None and self._waits_for_leader and clock() < end_s:
+            await asyncio.sleep(LEADER_POLL_S)
+            leader = await self._nodes.leader()
+        return leader
+
+    def _no_leader(self) -> Definite:
+        return Definite(f"the fault depends on the leader, and no node led within {self._leader_wait_s:g} s")
 
     def _new_defaults(self, fault_family: Family, params: Mapping[str, Any]) -> dict[str, Any]:
         """Return the parameters that a new run adds to a fault, and stores for its replay."""
@@ -417,9 +461,11 @@ class Nemesis:
             return {}
         async with self._ranking:  # concurrent faults of one episode must agree on the leader
             if episode not in self._ranks:
-                leader = await self._nodes.leader()
+                leader = await self._find_leader()
                 names = list(self._nodes.nodes)
-                if leader is None and self._fallback:
+                if leader is None and self._waits_for_leader:
+                    self._leaderless_episodes.add(episode)
+                elif leader is None and self._fallback:
                     leader = self._fallback.leader(episode)
                 leader_first = sorted(names, key=lambda name: name != leader)
                 self._ranks[episode] = dict(zip(names, leader_first, strict=True))

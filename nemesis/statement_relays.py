@@ -41,6 +41,8 @@ class Relays:
             hits=[hit for report in reports for hit in report.hits],
             held=sum(report.held for report in reports),
             has_unparsed=any(report.has_unparsed for report in reports),
+            is_full=any(report.is_full for report in reports),
+            matches=[match for report in reports for match in report.matches],
         )
 
     async def release(self) -> None:

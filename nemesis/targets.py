@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
-
-from kingslayer.api.nodes import BasicNode
-from kingslayer.api.protocols import NodeGroup
 
 Target = Literal["one", "minority", "majority", "all", "leader", "all-but-leader"]
 
@@ -47,7 +44,10 @@ class TargetParams(Params, frozen=True, omit_defaults=True):
     left out later.
     """
     otherwise: str = ""
-    """The node that takes the leader's place if no leader is known. Only for the two targets about leaders."""
+    """The node that takes the leader's place if no leader is known. Only for the two targets about leaders.
+
+    If a description tells who leads, the fault waits for a leader instead, and is left out if none appears.
+    """
 
     def __post_init__(self) -> None:
         check_target(self.target, self.nodes, self.otherwise)
@@ -136,7 +136,13 @@ def renamed(params: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, An
     return {**params, **lists} if names else dict(params)
 
 
-async def aim(params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[str, Any]:
+def depends_on_order(params: Mapping[str, Any], names: Sequence[str]) -> bool:
+    """Return whether a fault treats some of these nodes differently from the others."""
+    hits_only_some = "nodes" in params and {*params["nodes"]} != {*names}
+    return hits_only_some or ("order" in params and params.get("shape") != "all")
+
+
+async def aim(params: Mapping[str, Any], find_leader: Callable[[], Awaitable[str | None]]) -> dict[str, Any]:
     """Look up the leader if a fault's target depends on it.
 
     Returns:
@@ -145,10 +151,10 @@ async def aim(params: Mapping[str, Any], group: NodeGroup[BasicNode]) -> dict[st
     nodes = params.get("nodes", ())
     otherwise = params.get("otherwise", "")
     if params.get("target") == "all-but-leader":
-        leader = await group.leader()
+        leader = await find_leader()
         note = {} if leader else {"note": f"{NO_LEADER}, left out {otherwise}"}
         return {"nodes": [node for node in nodes if node != (leader or otherwise)]} | note
     if LEADER not in nodes:
         return {}
-    targets, note_text = resolve(nodes, await group.leader(), otherwise)
+    targets, note_text = resolve(nodes, await find_leader(), otherwise)
     return {"nodes": list(targets)} | ({"note": note_text} if note_text else {})

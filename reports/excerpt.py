@@ -64,7 +64,7 @@ def of_operations(history: History, anomalies: Sequence[Anomaly]) -> Excerpt:
 def of_logs(lines: Sequence[Line], anomalies: Sequence[AnomalyView]) -> Excerpt:
     """Return the lines around the anomalies and at the end, and a sample of the others."""
     times_s = np.array([line.time_s for line in lines], np.float64)
-    anomaly_times_s = (anomaly.steps[-1].time_ns / 1e9 for anomaly in anomalies if anomaly.steps)
+    anomaly_times_s = (step.time_ns / 1e9 for anomaly in anomalies for step in anomaly.steps)
     moments_s = np.array([*anomaly_times_s, *times_s[-1:]])
     lines_max = LINES_MAX
     while True:

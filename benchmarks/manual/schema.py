@@ -112,7 +112,8 @@ def _described(schema: Schema, meaning: str) -> Schema:
 def _type(annotation: Any) -> Schema:
     """Return the schema of a Python type that has no structs in it."""
     schema: Schema = _for_toml(msgspec.json.schema(annotation))
-    return schema
+    # An empty schema allows any value. But Tombi warns of each key of a table, unless the schema says so.
+    return schema or {"additionalProperties": True}
 
 
 def _for_toml(part: Any) -> Any:

@@ -1,72 +1,102 @@
-"""The checker of a leader's work: an old leader does not go on working beside its successor."""
+"""The checker of a leader's work, and its model of what a correct orchestrator logs.
+
+In each shard, one node at a time logs work. Around a takeover, a correct log may also have:
+
+1. **One late round.** A leader may be held up between its check and its action, and may need a moment to notice its
+   loss, in which it keeps its usual pace. Its successor may have started the jobs of that one round, too.
+2. **A claimed batch.** An old leader may finish up to `batch` jobs that are its own. Consecutive numbers that end
+   where those of the successor begin show such a batch without that key.
+3. **Retries.** A job may start again if a disturbance has hit its node while it ran. That is possible for the node's
+   last round, and for older jobs as far as `job_s` and `batch` allow. With `retries`, it is also possible for the
+   batch that an old leader still finishes.
+4. **Buffered output.** With `buffered`, lines from before the takeover may arrive later, all at once.
+
+Without `[lease]`, nodes may also share jobs that have names, and then no job may start twice.
+
+A log that this model explains is valid. If it needs a fact that the description lacks, the verdict is unknown.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from itertools import combinations, pairwise
-from statistics import median
+from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final
 
-from kingslayer.checkers.elections import jobs
+from kingslayer.api.stated_work import StatedWork
+from kingslayer.checkers.elections import job_names
+from kingslayer.checkers.elections.jobs import JobStarts
+from kingslayer.checkers.elections.late_work import LONG_NS, LateWork, late_work_in
 from kingslayer.checkers.elections.work_log import (
     NOTICE_NS,
-    SESSION_NOTICE_NS,
-    TURN_NS_MAX,
     Disturbance,
+    Shard,
     Work,
     by_shard,
     disturbances_in,
-    exits_in,
-    of_successor,
+    lines_of,
     turns_of,
     work_in,
 )
+from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, verdict_of
+from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
-from kingslayer.history.effects import OF_LOAD, Effect
-from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
-from kingslayer.history.stalls import stalls, unstalled_parts
+from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.verdict import Verdict
-from kingslayer.units import SECOND_NS
 
-TURNS: Final = 6
-"""Two nodes work side by side if each has three turns. A takeover with one late action makes four turns."""
-LONG_NS: Final = 10 * SECOND_NS
-"""From this length on, no fault excuses an overlap in which both nodes keep the pace of a single leader."""
-PACE_SHARE: Final = 0.7
-"""The share of that pace that each node must keep. Nodes that hand the work back and forth have half of it."""
-_REPEATING: Final = ("statement", "query-reset", "crash-point", "function-point", "oversleep", "rolling-restart")
-"""These faults strike again and again, so correct nodes may take over from each other in quick succession."""
+UNUSUAL_ROUNDS: Final = 4
+"""A late round may be larger than all earlier ones. Up to this many usual rounds, only `batch` can rule that out."""
+_NEEDS_BATCH: Final = (
+    "it may have claimed those jobs before the takeover. Say in [server] how many jobs a node claims at most, such as "
+    "`batch = 1`"
+)
+_NEEDS_SMALLER_BATCH: Final = (
+    "a fault or the end of the run came before it had started more jobs than `batch` allows. Give the lowest number "
+    "that is true, or let the server claim fewer jobs in this test"
+)
+_NEEDS_BUFFERED: Final = (
+    "its output may have been held back. Add `buffered = true` to [server] if that can happen, or else "
+    "`buffered = false`"
+)
+_NEEDS_LEASE: Final = (
+    "their jobs differ, but two nodes may never give a job the same name. If only one node may work, add [lease]. If "
+    "they share the jobs, and each job has one name on all nodes, add `shared_jobs = true` to [server]"
+)
 
 
 @dataclass(frozen=True)
 class SingleWorker:
     """For each shard, one node at a time does the work that only a leader may do.
 
-    Detects: "job started twice", if the lines name their job. Otherwise "two nodes work at once": the work of two nodes
-    alternates for TURNS turns, and for longer than an old leader needs to notice its loss.
+    Detects: "two nodes work at once": a node logs more work beside the leader than the model explains, in turns with
+    it or in one burst. "job started twice": a repeat that is neither a retry nor part of one late round.
 
-    Cannot detect: work that is not logged. Without jobs, a short overlap, or one of less than LONG_NS while a fault
-    strikes again and again. With jobs, two leaders that start different jobs; and without `job_s`, a successor that
-    repeats a job which a disturbed leader had finished long before.
+    Cannot detect: work that is not logged. An overlap that ends within the time to notice, or within LONG_NS while a
+    fault strikes again and again, unless a job starts twice. A burst beside a leader that is disturbed, too.
 
-    Cost: one pass over the work for each pair of nodes and for each fault.
+    Cost: one pass over the work for each pair of nodes, for each fault, and for each burst.
 
-    Why it is sound: a job may start again if anything may have interrupted its first start, and one late action of each
-    disturbed node is allowed. Among the turns of an overlap, no fault begins or ends, no server exits, and no machine
-    stalls, so nothing explains five takeovers in a row. A leader that was paused gets as long as its successor needed
-    to take over, because it may look at its lease only that often. In a long overlap, two nodes do much more work than
-    one leader does, which no series of takeovers explains.
+    Why it is sound: among the turns of an overlap, no fault begins or ends, no server exits, and no machine stalls, so
+    nothing explains five takeovers in a row. A leader that was paused gets as long as its successor needed to take
+    over, because it may look at its lease only that often. In a long overlap, two nodes do much more work than one
+    leader does, which no series of takeovers explains. A burst has more lines than its node can have produced before
+    the takeover. Without `batch`, it assumes that a line without a job is no claimed work, and that a claimed batch
+    takes less than LONG_NS.
 
     Args:
         tolerance_s: how long two nodes may work at once, if the system says so.
         job_s: how long a job takes at most, if the system says so.
+        has_lease: the system says that one node leads.
+        takeover_s: how long a leader must be silent before it is replaced; 0 if that is unknown.
     """
 
     tolerance_s: float | None = None
     job_s: float | None = None
+    stated: StatedWork = field(default_factory=StatedWork)
+    has_lease: bool = True
+    takeover_s: float = 0.0
     name = "work"
 
     def check(self, history: History) -> Verdict:
@@ -80,128 +110,66 @@ class SingleWorker:
             why = "no line of a log matched `work_lines`; check the pattern, and that the server flushes its output"
             return verdict_of(self.name, (), checks=[checks.not_checked(self.name, why)])
 
-        disturbances = disturbances_in(history)
-        repeats = {shard: jobs.repeats_in(work) for shard, work in by_shard(all_work).items()}
-        recurring = jobs.recurring_job([repeat for of_shard in repeats.values() for repeat in of_shard], disturbances)
-        job_ns = None if self.job_s is None else int(self.job_s * SECOND_NS)
-
-        findings = []
+        disturbances = disturbances_in(history, self.takeover_s)
+        symptoms: list[Symptom] = []
         handovers = 0
-        for shard, work in by_shard(all_work).items():
+        for work in by_shard(all_work).values():
+            symptoms += self._symptoms(history, Shard(work, disturbances))
             handovers += _clean_handovers(work, disturbances)
-            if recurring is None and (twice := jobs.unexplained(repeats[shard], work, disturbances, job_ns)):
-                findings.append(jobs.started_twice(twice))
-            unnamed = [action for action in work if recurring is not None or not action.logged.jobs]
-            findings += [_side_by_side(turns) for turns in self._overlaps(history, unnamed, disturbances)]
 
-        results = [checks.passed(self.name, actions=len(all_work), handovers=handovers)]
-        if recurring is not None:
-            why = (
-                f"the group `job` of `work_lines` names no single job: {show(recurring)} repeats without any fault. "
-                "So only the times of the lines were judged; add the job's id or its due time to the group"
-            )
-            results.append(checks.gap("jobs", why))
-        return verdict_of(self.name, findings, checks=results, one_for_each=("kind",))
+        passed = [] if symptoms else [checks.passed(self.name, actions=len(all_work), handovers=handovers)]
+        return judged(self.name, history, symptoms, others=passed, one_for_each=("kind",))
 
-    def _overlaps(
-        self, history: History, work: Sequence[Work], disturbances: Sequence[Disturbance]
-    ) -> Iterator[list[list[Work]]]:
-        """Yield the turns of each time in which two nodes have worked side by side."""
-        for begin_ns, end_ns in _steady_periods(history):
-            within = [action for action in work if begin_ns <= action.begin_ns and action.end_ns <= end_ns]
-            for turns in _alternations(within, TURN_NS_MAX):
-                if _overlap_ns(turns) > self._tolerance_ns(history, work, turns):
-                    yield turns
+    def _symptoms(self, history: History, shard: Shard) -> Iterator[Symptom]:
+        starts = JobStarts(shard, self.stated, self.job_s, has_lease=self.has_lease)
+        yield from starts.symptoms()
 
-        period_ns = _period_ns(work, disturbances)
-        long_ns = max(LONG_NS, (self.tolerance_s or 0) * SECOND_NS)
-        for turns in _alternations(work, max(NOTICE_NS, 2 * period_ns)) if period_ns else ():
-            if _overlap_ns(turns) > long_ns and _both_keep_pace(turns, period_ns):
-                yield turns
+        for late in late_work_in(history, shard, self.tolerance_s):
+            has_jobs = starts.recurring is None and all(action.logged.jobs for action in late.actions)
+            finding = _beside_leader(late)
+            if has_jobs and not self.has_lease:
+                if not (self.stated.shared_jobs or job_names.can_repeat(shard.work)):
+                    yield Symptom(finding.summary, doubt=_NEEDS_LEASE)
+            elif not self._is_explained(late, shard):
+                doubt = self._missing_fact(late, shard, has_jobs=has_jobs)
+                yield Symptom(finding.summary, finding, doubt)
 
-    def _tolerance_ns(self, history: History, work: Sequence[Work], turns: Sequence[Sequence[Work]]) -> int:
-        """Return how long an old leader may need to notice its loss, after the faults before these turns."""
-        if self.tolerance_s is not None:
-            return int(self.tolerance_s * SECOND_NS)
+    def _is_explained(self, late: LateWork, shard: Shard) -> bool:
+        """Return whether the facts that we have account for the late work."""
+        if not late.has_led:
+            return False
+        if self.stated.batch is None and job_names.is_whole_batch(late, shard.work):
+            return True
+        if late.length_ns > LONG_NS and not _has_ended(late, shard):
+            return False
+        held_back = late.held_back if self.stated.buffered else 0
+        return late.excess <= held_back + (self.stated.batch or 0)
 
-        begin_ns = turns[1][0].end_ns
-        recent_ns = begin_ns - TURN_NS_MAX
-        needs_ns = []
-        for fault in history.faults:
-            if fault.inject_ns < begin_ns and recent_ns < (fault.end_ns or NEVER_COMPLETES):
-                needs_ns.append(_notice_ns(fault, work))
+    def _missing_fact(self, late: LateWork, shard: Shard, *, has_jobs: bool) -> str:
+        """Return what we would have to know to accuse a node of its late work; empty if nothing."""
+        if not late.has_led:
+            return ""
 
-        # A stall acts as a pause of that length.
-        for stall in stalls(history):
-            if recent_ns < stall.end_ns <= begin_ns:
-                needs_ns.append(max(NOTICE_NS, stall.end_ns - stall.begin_ns))
-        return max(needs_ns, default=NOTICE_NS)
+        batch = self.stated.batch
+        held_back = 0 if self.stated.buffered is False else late.held_back
+        if late.excess <= held_back + (batch or 0):
+            is_up_to_buffer = self.stated.buffered is None and late.excess > (batch or 0)
+            return _NEEDS_BUFFERED if is_up_to_buffer else _NEEDS_SMALLER_BATCH
+
+        if batch is not None:
+            return ""
+        may_be_batch = has_jobs and (late.length_ns <= LONG_NS or job_names.precede_successor(late, shard.work))
+        may_be_round = late.is_burst and late.excess <= held_back + UNUSUAL_ROUNDS * shard.pace.round_lines
+        return _NEEDS_BATCH if may_be_batch or may_be_round else ""
 
 
-def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
-    if fault.has(Effect.SIGNALS):  # it has resigned by itself
-        return 0
-    if fault.has(Effect.PAUSES):
-        taken_over_ns = min((action.end_ns for action in of_successor(fault, work)), default=fault.heal_ns or 0)
-        return max(NOTICE_NS, taken_over_ns - fault.inject_ns)
-    only_cuts_nodes = fault.has(Effect.CUTS_LINKS) and not fault.store
-    return SESSION_NOTICE_NS if fault.has(Effect.LOSES_SERVICE) and not only_cuts_nodes else NOTICE_NS
-
-
-def _steady_periods(history: History) -> Iterator[tuple[int, int]]:
-    """Yield the periods in which nothing happens that could cause a further takeover."""
-    faults = [fault for fault in history.faults if fault.kind not in OF_LOAD]
-    edges_ns = {0, NEVER_COMPLETES, *(end.begin_ns for end in exits_in(history))}
-    edges_ns.update(time_ns or NEVER_COMPLETES for fault in faults for time_ns in (fault.inject_ns, fault.heal_ns))
-
-    repeating = [*filter(_is_repeating, faults)]
-    for begin_ns, end_ns in pairwise(sorted(edges_ns)):
-        if not any(fault.inject_ns <= begin_ns < (fault.heal_ns or NEVER_COMPLETES) for fault in repeating):
-            yield from unstalled_parts(history, begin_ns, end_ns)
-
-
-def _is_repeating(fault: FaultWindow) -> bool:
-    has_cycles = bool(fault.params.get("period_s"))
-    # A node with a wrong clock may take each lease for expired.
-    is_steady = fault.params.get("once") or fault.params.get("lease")
-    return has_cycles or fault.has(Effect.SKEWS_CLOCKS) or (fault.kind in _REPEATING and not is_steady)
-
-
-def _alternations(work: Sequence[Work], rest_ns_max: int) -> Iterator[list[list[Work]]]:
-    """Yield each series of at least TURNS turns in which two nodes keep coming back within `rest_ns_max`."""
-    for pair in combinations(sorted({action.node for action in work}), 2):
-        series: list[list[Work]] = []
-        for turn in turns_of(action for action in work if action.node in pair):
-            has_rested = len(series) > 1 and turn[0].end_ns - series[-2][-1].end_ns > rest_ns_max
-            if has_rested:
-                if len(series) >= TURNS:
-                    yield series
-                series = series[-1:]
-            series.append(turn)
-        if len(series) >= TURNS:
-            yield series
-
-
-def _overlap_ns(turns: Sequence[Sequence[Work]]) -> int:
-    return turns[-2][-1].begin_ns - turns[1][0].end_ns
-
-
-def _period_ns(work: Sequence[Work], disturbances: Sequence[Disturbance]) -> int:
-    """Return the usual time between two actions of one leader; 0 if no node has worked twice in a row.
-
-    Errors slow a leader down, so only the time before the first fault counts, if it shows a period.
-    """
-    calm_ns = disturbances[0].begin_ns if disturbances else NEVER_COMPLETES
-    steps = [step for turn in turns_of(work) for step in pairwise(turn)]
-    calm_steps = [(earlier, later) for earlier, later in steps if later.end_ns < calm_ns]
-    periods_ns = [later.end_ns - earlier.end_ns for earlier, later in calm_steps or steps]
-    return int(median(periods_ns)) if periods_ns else 0
-
-
-def _both_keep_pace(turns: Sequence[Sequence[Work]], period_ns: int) -> bool:
-    inner = turns[1:-1]  # the outer turns include the time in which a node worked alone
-    actions_min = PACE_SHARE * _overlap_ns(turns) / period_ns
-    return all(sum(map(len, of_node)) >= actions_min for of_node in (inner[::2], inner[1::2]))
+def _has_ended(late: LateWork, shard: Shard) -> bool:
+    """Return whether the late work has stopped by itself, and not with the run or at a fault."""
+    last_ns = late.actions[-1].end_ns
+    rest_ns = max(NOTICE_NS, 2 * shard.pace.period_ns)
+    near = (other for other in shard.disturbances if abs(other.begin_ns - last_ns) <= rest_ns)
+    is_cut_short = any(other.hits(late.actions[0].node) or other.hits(late.before.node) for other in near)
+    return shard.work[-1].end_ns - last_ns > rest_ns and not is_cut_short
 
 
 def _clean_handovers(work: Sequence[Work], disturbances: Sequence[Disturbance]) -> int:
@@ -216,11 +184,17 @@ def _clean_handovers(work: Sequence[Work], disturbances: Sequence[Disturbance]) 
     return count
 
 
-def _side_by_side(turns: Sequence[Sequence[Work]]) -> Finding:
-    nodes = sorted((turns[0][0].node, turns[1][0].node))
-    shard = turns[0][0].logged.shard
-    what = f"the work of the shard {show(shard)}" if shard else "the leader's work"
-    begin, end = seconds(turns[1][0].end_ns, turns[-2][-1].end_ns)
-    summary = f"{' and '.join(nodes)} both did {what} from {begin} to {end}, in {len(turns)} turns"
-    shown = [*(turn[-1] for turn in turns[: TURNS - 2]), turns[-2][-1], turns[-1][0]]
-    return Finding("two nodes work at once", summary, [action.event for action in shown])
+def _beside_leader(late: LateWork) -> Finding:
+    """Return the anomaly for some late work. Its witness is the beginning of the overlap, and its last action."""
+    first, last = late.actions[0], late.actions[-1]
+    node = first.node
+    leader = late.before.node
+    what = f"the work of the shard {show(first.logged.shard)}" if first.logged.shard else "the leader's work"
+    who = f"the old leader {node}" if late.has_led else f"the standby {node}"
+    beside = f"its successor {leader}" if late.has_led else f"the leader {leader}"
+
+    begin, end = seconds(first.end_ns, last.end_ns)
+    when = f"all at once at {begin}" if late.is_burst else f"from {begin} to {end}"
+    summary = f"{who} did {what} beside {beside}: it logged {lines_of(late.actions)} lines {when}"
+    events = [action.event for action in (late.before, first, last, late.after)]
+    return Finding("two nodes work at once", summary, events, wrong=first.event, why=f"But {leader} leads.")

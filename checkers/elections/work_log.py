@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
+from statistics import median
 from typing import Final, NamedTuple
 
 import msgspec
 
 from kingslayer.checkers.every_run.server_ends import EndedEvent
-from kingslayer.history.effects import OF_LOAD
+from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History
 from kingslayer.history.op import ENDED, WORK, Op
 from kingslayer.history.stalls import stalls
@@ -22,6 +24,14 @@ NOTICE_NS: Final = 2 * SECOND_NS
 """How long a running leader may need to notice that its lease has ended."""
 SESSION_NOTICE_NS: Final = 5 * SECOND_NS
 """The same for a lock that a fault has ended with its session, of which no timer warns the leader."""
+LATE_ROUNDS: Final = 2
+"""One late round, and the lines of the round before it, which may be on their way to the log."""
+USUAL_SHARE: Final = 0.9
+"""A round is as large as this share of the looks at a log. The largest may be a new leader that catches up."""
+PACE_MARGIN: Final = 1.25
+"""A leader may work this much faster than on average."""
+DELAYS_PER_TAKEOVER: Final = 3
+"""A leader commonly renews its lease three times in its length, so a shorter delay than that costs it no lease."""
 
 
 class WorkEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -52,15 +62,85 @@ class Work(NamedTuple):
 
 
 class Disturbance(NamedTuple):
-    """A fault, the exit of a server, or a stall of the machine. `nodes` is None if it may have hit any node."""
+    """A fault, the exit of a server, or a stall of the machine.
+
+    Attributes:
+        nodes: None if it may have hit any node.
+        paused_ns: since when its nodes did not run, if it is a pause.
+        can_depose: False for a delay that is too short to cause a takeover or a retry.
+    """
 
     begin_ns: int
     end_ns: int
     nodes: Collection[str] | None
+    paused_ns: int | None = None
+    can_depose: bool = True
 
     def hits(self, node: str) -> bool:
         """Return whether it may have disturbed a node."""
         return self.nodes is None or node in self.nodes
+
+
+class Pace(NamedTuple):
+    """How an undisturbed leader works. The period is 0 if no node has worked twice in a row."""
+
+    period_ns: int = 0
+    round_lines: int = 1
+    lines_per_ns: float = 0.0
+
+    def lines_within(self, length_ns: int) -> int:
+        """Return how many lines a correct old leader logs at most in some time, with its late round."""
+        return LATE_ROUNDS * self.round_lines + math.floor(PACE_MARGIN * self.lines_per_ns * length_ns)
+
+
+class Shard:
+    """The work that has one leader at a time, and all that may have disturbed it."""
+
+    def __init__(self, work: Sequence[Work], disturbances: Sequence[Disturbance]) -> None:
+        self.work = work
+        self.disturbances = disturbances
+        self.pace = _pace_of(work, disturbances)
+
+    def previous(self, action: Work) -> Work | None:
+        """Return what the node of an action had logged last before it."""
+        earlier = (other for other in reversed(self.work) if other.event.index < action.event.index)
+        return next((other for other in earlier if other.node == action.node), None)
+
+    def lines_held_back(self, action: Work) -> int:
+        """Return how many lines a node can have produced as the leader since its last output before an action."""
+        previous = self.previous(action)
+        if previous is None:
+            return 0
+        of_others = (other for other in self.work if other.node != action.node and other.end_ns > previous.end_ns)
+        until_ns = min(action.end_ns, next((other.end_ns + NOTICE_NS for other in of_others), action.end_ns))
+
+        for disturbance in self.disturbances:
+            is_between = previous.end_ns < disturbance.end_ns and disturbance.begin_ns < until_ns
+            if disturbance.paused_ns is not None and is_between and disturbance.hits(action.node):
+                until_ns -= max(0, min(until_ns, disturbance.end_ns) - disturbance.paused_ns)
+        return math.floor(PACE_MARGIN * self.pace.lines_per_ns * max(0, until_ns - previous.begin_ns))
+
+
+def _pace_of(work: Sequence[Work], disturbances: Sequence[Disturbance]) -> Pace:
+    """Measure the steps from one action of a node to its next. Faults slow a leader down, or make it catch up."""
+
+    def is_disturbed(earlier: Work, later: Work) -> bool:
+        during = (other for other in disturbances if other.begin_ns < later.end_ns and earlier.end_ns < other.end_ns)
+        return any(disturbance.hits(later.node) for disturbance in during)
+
+    all_steps = [step for turn in turns_of(work) for step in pairwise(turn)]
+    steps = [step for step in all_steps if not is_disturbed(*step)] or all_steps
+    lengths_ns = [later.end_ns - earlier.end_ns for earlier, later in steps]
+    if not any(lengths_ns):
+        return Pace(round_lines=work[0].logged.lines)
+
+    lines = sorted(later.logged.lines for _, later in steps)
+    return Pace(int(median(lengths_ns)), lines[int(USUAL_SHARE * len(lines))], sum(lines) / sum(lengths_ns))
+
+
+def lines_of(work: Iterable[Work]) -> int:
+    """Count the lines of some work."""
+    return sum(action.logged.lines for action in work)
 
 
 def work_in(history: History) -> list[Work]:
@@ -103,14 +183,30 @@ def exits_in(history: History) -> list[Disturbance]:
     return exits
 
 
-def disturbances_in(history: History) -> list[Disturbance]:
-    """Return everything that may interrupt a job or cause a takeover, in the order in which it began."""
+def disturbances_in(history: History, takeover_s: float) -> list[Disturbance]:
+    """Return everything that may disturb a node, in the order in which it began. `takeover_s` is 0 if unknown."""
     disturbances = exits_in(history)
     disturbances += [Disturbance(stall.begin_ns, stall.end_ns, None) for stall in stalls(history)]
     for fault in history.faults:
-        if fault.kind not in OF_LOAD:
-            disturbances.append(Disturbance(fault.inject_ns, fault.end_ns or NEVER_COMPLETES, _nodes_hit(fault)))
+        if fault.kind in OF_LOAD:
+            continue
+        is_pause = fault.kind in ("pause", "query-pause") and fault.has(Effect.PAUSES) and not fault.store
+        disturbance = Disturbance(
+            begin_ns=fault.inject_ns,
+            end_ns=fault.end_ns or NEVER_COMPLETES,
+            nodes=_nodes_hit(fault),
+            paused_ns=fault.active_ns if is_pause else None,
+            can_depose=not _is_brief_delay(fault, takeover_s),
+        )
+        disturbances.append(disturbance)
     return sorted(disturbances, key=lambda disturbance: disturbance.begin_ns)
+
+
+def _is_brief_delay(fault: FaultWindow, takeover_s: float) -> bool:
+    params = fault.params
+    only_delays = params.get("action") == "delay" and not (params.get("lease") or "fallback" in params)
+    hold_s = params.get("hold_ms", math.inf) / 1000
+    return fault.kind == "statement" and only_delays and DELAYS_PER_TAKEOVER * hold_s <= takeover_s
 
 
 def _nodes_hit(fault: FaultWindow) -> Collection[str] | None:

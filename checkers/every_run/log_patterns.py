@@ -6,6 +6,8 @@ see excuses.py.
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -13,8 +15,8 @@ import msgspec
 
 from kingslayer.checkers.every_run.crashes import Crash, cause_in, report_in, trace_text
 from kingslayer.checkers.every_run.log_notes import LogNote
-from kingslayer.checkers.every_run.mistakes import is_mistake
-from kingslayer.checkers.every_run.server_ends import ends_in, is_accused, is_busy_port, kind_of_code
+from kingslayer.checkers.every_run.mistakes import is_mistake, is_segfault
+from kingslayer.checkers.every_run.server_ends import EndedEvent, ends_in, is_accused, is_busy_port, kind_of_code
 from kingslayer.checkers.excuses import Symptom, SymptomKind, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
@@ -29,6 +31,12 @@ from kingslayer.units import SECOND_NS
 UNMET_MAX: Final = 20
 """The most assertions that a remark lists."""
 DATA_RACE: Final = "data race"
+REPORT_NS: Final = 5 * SECOND_NS
+"""How long a server may take from the first line about its crash to its end."""
+KERNEL: Final = "kernel"
+"""Stands for the name of a log where the kernel, and no log, has reported the crash of a server's child."""
+_WORKER_NUMBER: Final = re.compile(r"(?<=[-_ :#/\[(])\d+\b")
+"""Matches the number in "worker-3", which differs from run to run. The digits of "x264" belong to the name."""
 
 
 class LoggedLine(msgspec.Struct):
@@ -39,6 +47,7 @@ class LoggedLine(msgspec.Struct):
     `is_own` says that the system has supplied the pattern, and `is_excused` that it declares the line harmless.
     `shortage` is an error of the machine that the line names, such as "no space left". `place` is the function that
     failed, and `trace` and `position` are as in Crash. `signal` is the fatal signal that the line reports.
+    `child` is the name of the server's child process that has crashed with it.
     """
 
     log: str
@@ -55,13 +64,20 @@ class LoggedLine(msgspec.Struct):
     born_ns: int = 0
     time_ns: int | None = None
     signal: int = 0
+    child: str = ""
 
     @property
     def crash(self) -> Crash:
         """What identifies it. A fatal signal is the same crash as the end that would have followed."""
-        if self.signal:
-            return Crash(how_ended(-self.signal), self.trace, last_lines=() if self.trace else report_in([self.line]))
-        return Crash.of_line(self.line, self.trace, self.position)
+        if not self.signal:
+            return Crash.of_line(self.line, self.trace, self.position)
+
+        cause = how_ended(-self.signal)
+        if self.trace:
+            return Crash(cause, self.trace)
+        if self.log == KERNEL:  # only the child's name varies in this line
+            return Crash(cause, last_lines=(_WORKER_NUMBER.sub("#", self.line),))
+        return Crash(cause, last_lines=report_in([self.line]))
 
     @property
     def kinds(self) -> tuple[SymptomKind, ...]:
@@ -71,6 +87,8 @@ class LoggedLine(msgspec.Struct):
             kinds.append(SymptomKind.OWN_PATTERN)
         elif self.signal:
             kinds.append(kind_of_code(-self.signal))
+        elif is_segfault(self.line):
+            kinds.append(SymptomKind.SEGFAULT)
         elif self.pattern != DATA_RACE:
             kinds.append(SymptomKind.MISTAKE if is_mistake(self.line) else SymptomKind.PANIC)
         if is_busy_port(self.shortage):
@@ -106,9 +124,10 @@ class LogPatterns:
 
     Detects: panics, failed assertions, fatal signals, the reports of sanitizers and race detectors, and the lines that
     the system's log_patterns match. The anomaly's kind is the pattern's name. Assertions of Antithesis' SDK that never
-    held are listed in a remark, and so are the messages of log_notes.py.
+    held are listed in a remark, and so are the messages of log_notes.py. "server crashed" is also a child of the server
+    that died of a signal such as SIGSEGV, which the kernel reports.
 
-    Cannot detect: what the server does not log; a true bug that shows only where a line is excused.
+    Cannot detect: what neither the server nor the kernel reports; a true bug that shows only where a line is excused.
 
     Cost: one pass over the events that are not clients', and one for each matching line and fault that may excuse it.
 
@@ -140,21 +159,24 @@ class LogPatterns:
     def symptoms(self, history: History) -> list[Symptom]:
         """Return the lines that this checker judges, whether or not something excuses them."""
         # A line without a stack trace (`is_bare`) is a proof only if its server then ended by itself.
-        own_ends = [(op.node, end) for op, end in ends_in(history) if not (end.is_excused or end.is_from_outside)]
+        ends = ends_in(history)
+        own_ends = [(op.node, end) for op, end in ends if not (end.is_excused or end.is_from_outside)]
         last_words = {(node, line) for node, end in own_ends for line in end.log}
 
         symptoms = []
         first_of_process: dict[object, LoggedLine] = {}
         for op in (op for op in history.non_client_events if op.f == LOG and op.type != "info"):
             line = history.value(op, LoggedLine)
-            if line.signal and _has_died_of(history, op, line):
+            if line.signal and not line.child and _has_died_of(history, op, line):
                 continue
 
             source = (op.node, line.pattern, line.place, str(op.key))
-            # A system's own pattern may match several lines of one crash, or one that the runtime then repeats.
-            first = first_of_process.setdefault((source, line.born_ns), line)
-            is_repeated = SymptomKind.OWN_PATTERN in (*first.kinds, *line.kinds) or op.key is not None
-            crash = first.crash if is_repeated else line.crash
+            crash = line.crash
+            if op.key is not None or _is_last_words(ends, op, line):
+                # A system's own pattern may match several lines of one crash, or one that the runtime then repeats.
+                first = first_of_process.setdefault((source, line.born_ns), line)
+                if SymptomKind.OWN_PATTERN in (*first.kinds, *line.kinds) or op.key is not None:
+                    crash = first.crash
             symptoms.append(_symptom(history, op, line, (source, crash), has_ended=(op.node, line.line) in last_words))
         return symptoms
 
@@ -163,9 +185,12 @@ class LogPatterns:
         if self._logs is None:
             return [checks.gap(self.name, "the run did not record whether it searched each log to its end")]
         events = {(op.node or "", str(op.key)): op for op in history.non_client_events if op.f == SEARCHED}
-        results = []
+        reasons_unwatched = dict.fromkeys(op.error for (_, log), op in events.items() if log == KERNEL)
+        results = [checks.gap(self.name, f"the servers' workers were not watched: {why}") for why in reasons_unwatched]
         sizes = []
         for node, log in dict.fromkeys([*self._logs, *events]):
+            if log == KERNEL:
+                continue
             op = events.get((node, log))
             if op is None or op.type != "ok":
                 why = f"{log} of {node} was not searched to its end" + (f": {op.error}" if op else "")
@@ -185,6 +210,19 @@ class LogPatterns:
         return results or [checks.not_applicable(self.name, "the system has no logs")]
 
 
+def _is_last_words(ends: Sequence[tuple[Op, EndedEvent]], op: Op, line: LoggedLine) -> bool:
+    """Return whether a line may belong to the report with which its server ended. An earlier one is a bug by itself."""
+    for end_op, end in ends:
+        if end_op.node != op.node:
+            continue
+        if line.time_ns is None:
+            if end.time_ns >= line.born_ns:
+                return True
+        elif abs(end.time_ns - line.time_ns) <= REPORT_NS:
+            return True
+    return False
+
+
 def _has_died_of(history: History, op: Op, line: LoggedLine) -> bool:
     """Return whether the process that logged a fatal signal has an end that is an anomaly. That end says more."""
     logged_ns = line.born_ns if line.time_ns is None else line.time_ns
@@ -199,18 +237,29 @@ def _has_died_of(history: History, op: Op, line: LoggedLine) -> bool:
 def _symptom(history: History, op: Op, line: LoggedLine, bug: tuple[object, Crash], *, has_ended: bool) -> Symptom:
     """Return a matching line as a symptom. `has_ended` says that it was among the last lines of a server that ended."""
     frames = line.trace if line.place in ("", *line.trace) else (*line.trace, line.place)
-    seen = f"{line.log} of {op.node} says: {line.line}" + (f" (in {trace_text(frames)})" if frames else "")
+    source = f"on {op.node}," if line.log == KERNEL else f"{line.log} of {op.node} says:"
+    seen = f"{source} {line.line}" + (f" (in {trace_text(frames)})" if frames else "")
     doubt = ""
     cause = Cause.UNDECIDED
-    if line.shortage and not must_outlive(history, op.node, line.shortage):
+    has_faulted = SymptomKind.SEGFAULT in line.kinds
+    if line.shortage and not must_outlive(history, op.node, line.shortage, is_segfault=has_faulted):
         doubt = f"the machine failed the server ({line.shortage})"
         cause = Cause.ENVIRONMENT_FAILED
     elif line.is_bare and not has_ended:
         doubt = "no stack trace follows, and the server went on. Add such lines to `log_excuses` or `log_patterns`"
-    finding = Finding(line.pattern, seen, (op,), logged=line.line, place=line.place)
-    # A line has no time, so its offset places it among the faults. Lines with the same `bug` are reported as one.
-    where = (f"{op.node}/{line.log}", line.at)
-    return Symptom(seen, finding, doubt, cause, line.kinds, (op.node or "",), born_ns=line.born_ns, line=where, bug=bug)
+
+    summary = seen
+    if line.child and line.signal:
+        summary += f". If that process may crash, declare it: children_may_crash = [{json.dumps(line.child)}]"
+    finding = Finding(line.pattern, summary, (op,), logged=line.line, place=line.place)
+    # Lines with the same `bug` are reported as one.
+    _, crash = bug
+    nodes = (op.node or "",)
+    symptom = Symptom(seen, finding, doubt, cause, line.kinds, nodes, born_ns=line.born_ns, bug=bug, crash=crash)
+    if line.log == KERNEL and line.time_ns is not None:
+        return symptom._replace(begin_ns=line.time_ns, end_ns=line.time_ns)
+    # A line has no time, so its offset places it among the faults.
+    return symptom._replace(line=(f"{op.node}/{line.log}", line.at))
 
 
 def _quoted(history: History) -> list[str]:

@@ -41,6 +41,20 @@ _FAILED_ASSERTIONS: Final = (
     r"""\b[Aa]ssert(ion)?( [`'"].*[`'"])? failed""",
 )
 _MISTAKE: Final = re.compile("|".join((*_PROGRAMMING_ERRORS, *_FAILED_ASSERTIONS)))
+_FAILED_ASSERTION: Final = re.compile("|".join(_FAILED_ASSERTIONS))
+_SEGFAULT: Final = re.compile(
+    r"invalid memory address or nil pointer|Fatal Python error: (Segmentation fault|Floating)|Sanitizer: SEGV"
+)
+
+
+def is_failed_assertion(line: str) -> bool:
+    """Return whether a log line reports a failed assertion."""
+    return bool(_FAILED_ASSERTION.search(line))
+
+
+def is_segfault(line: str) -> bool:
+    """Return whether a log line is how a runtime reports SIGSEGV, which it has caught."""
+    return bool(_SEGFAULT.search(line))
 
 
 def is_mistake(line: str) -> bool:

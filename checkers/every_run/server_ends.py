@@ -14,8 +14,9 @@ from typing import Final
 
 import msgspec
 
+from kingslayer.checkers.elections.step_downs import successor_of
 from kingslayer.checkers.every_run.crashes import Crash, cause_in, report_in, report_text, trace_text
-from kingslayer.checkers.every_run.mistakes import is_mistake
+from kingslayer.checkers.every_run.mistakes import is_failed_assertion, is_mistake, is_segfault
 from kingslayer.checkers.excuses import Symptom, SymptomKind, excuse_for, must_outlive
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.symptoms import judged
@@ -47,7 +48,7 @@ class EndedEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         born_ns: when it had started.
         has_details: False if the run recorded neither that time nor any of the following.
         log: its last lines.
-        alarm: the last alarm that it logged, such as a panic.
+        alarm: the last alarm that it logged and that may have ended it, such as a panic.
         shortage: an error of the machine that its last lines name.
         is_excused: whether its system says that it may end like this.
         error: its last error line, which may be empty. None beside an alarm or an exception, or if not recorded.
@@ -97,6 +98,16 @@ class EndedEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return bool(self.mistake) or is_mistake(self.exception or self.alarm)
 
     @property
+    def kind(self) -> SymptomKind:
+        """What this end is in the table of excuses."""
+        by_code = kind_of_code(self.code)
+        # Redis before 6.2 ends a failed assertion with a segmentation fault.
+        has_faulted = by_code is SymptomKind.SEGFAULT and not is_failed_assertion(self.alarm)
+        if has_faulted or is_segfault(self.alarm):
+            return SymptomKind.SEGFAULT
+        return SymptomKind.MISTAKE if self.is_by_mistake else by_code
+
+    @property
     def is_from_outside(self) -> bool:
         """Whether somebody else has killed the server."""
         return -self.code in FROM_OUTSIDE
@@ -108,7 +119,7 @@ class ServerEnds:
     Detects: "server crashed": a server exited, or died of a signal such as SIGSEGV that it caused itself. "restart
     loop": a server crashed LOOP_ENDS times after all faults were gone and all nodes had served again.
 
-    Cannot detect: a true crash where an end is excused. The end of a server's child process.
+    Cannot detect: a true crash where an end is excused. A child's crash is for the checker of log patterns.
 
     Cost: one pass over the events that are not clients', and one over the faults for each end. For an exit without an
     error or with a busy port, one over the operations.
@@ -164,7 +175,9 @@ def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
     if end.is_from_outside:  # `interference` reports it
         return False
     is_after_trouble = _first_trouble_ns(history) <= end.time_ns
-    if is_after_trouble and end.alarm and end.alarm in logged:  # the checker of log patterns reports it
+    # A server may survive a panic, which a fault excuses, and die of a segmentation fault later.
+    is_told_by_alarm = bool(end.alarm) and (end.kind is not SymptomKind.SEGFAULT or is_segfault(end.alarm))
+    if is_after_trouble and is_told_by_alarm and end.alarm in logged:  # the checker of log patterns reports it
         return False
     restarts = (event for event in history.non_client_events if (event.f, event.node) == (RESTARTED, op.node))
     if end.code or any(restart.time >= end.time_ns for restart in restarts):
@@ -175,9 +188,17 @@ def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
     return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
 
 
+def signal_of(code: int) -> int:
+    """Return the signal that an exit code stands for. The result is not positive for a code up to BY_SIGNAL."""
+    return -code if code < 0 else code - BY_SIGNAL
+
+
 def kind_of_code(code: int) -> SymptomKind:
     """Return what the table of excuses calls an end with this exit code."""
-    if -code in CRASH_SIGNALS or code - BY_SIGNAL in CRASH_SIGNALS:
+    number = signal_of(code)
+    if number in (Signals.SIGBUS, Signals.SIGILL):  # some compilers abort with an illegal instruction
+        return SymptomKind.TRAP
+    if number in CRASH_SIGNALS:
         return SymptomKind.SEGFAULT
     return SymptomKind.EXIT if code >= 0 else SymptomKind.ABORT
 
@@ -185,10 +206,11 @@ def kind_of_code(code: int) -> SymptomKind:
 def _is_machines_fault(history: History, node: str | None, end: EndedEvent) -> bool:
     """Return whether an error of the machine in a server's last lines may have caused its end."""
     if not is_busy_port(end.shortage):
-        return bool(end.shortage) and not must_outlive(history, node, end.shortage)
+        has_faulted = end.kind is SymptomKind.SEGFAULT
+        return bool(end.shortage) and not must_outlive(history, node, end.shortage, is_segfault=has_faulted)
     # A busy port keeps a server from starting. It explains no segmentation fault, and no end after it has served.
-    is_segfault = kind_of_code(end.code) is SymptomKind.SEGFAULT
-    return not is_segfault and not _has_served(history, node, end.born_ns, end.time_ns)
+    is_by_crash_signal = kind_of_code(end.code) in (SymptomKind.SEGFAULT, SymptomKind.TRAP)
+    return not is_by_crash_signal and not _has_served(history, node, end.born_ns, end.time_ns)
 
 
 def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
@@ -199,9 +221,14 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
     seen += _last_words(end)
     if end.mistake and end.error and end.mistake not in seen and end.mistake != end.error:
         seen += f"; it had not handled {end.mistake}"
-    kinds = [SymptomKind.MISTAKE if end.is_by_mistake else kind_of_code(end.code)]
+    kinds = [end.kind]
     if end.is_excused:
         kinds.append(SymptomKind.DECLARED_END)
+    if end.kind is SymptomKind.EXIT and (successor := successor_of(history, op.node or "", end.born_ns, end.time_ns)):
+        kinds.append(SymptomKind.STEP_DOWN)
+        of_its_life = (fault for fault in history.faults if end.born_ns < (fault.heal_ns or NEVER_COMPLETES))
+        if not any(fault.may_hit(op.node or "") and fault.inject_ns < end.time_ns for fault in of_its_life):
+            seen += f". No fault had hit it, so {successor} may have taken its lease early"
 
     doubt = ""
     cause = Cause.ENVIRONMENT_FAILED
@@ -234,13 +261,16 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         end_ns=end.time_ns,
         born_ns=end.born_ns,
         bug=bug,
+        crash=crash,
     )
 
 
 def _last_words(end: EndedEvent) -> str:
     """Return the end of the sentence about a crash, which quotes what identifies it."""
     if end.error is not None and end.trace:
-        last_error = f"; its last error was: {end.error}" if end.error else ""
+        # A server says why it aborts or exits. A line before a segmentation fault is about something else.
+        has_said_why = end.error and kind_of_code(end.code) in (SymptomKind.EXIT, SymptomKind.ABORT)
+        last_error = f"; its last error was: {end.error}" if has_said_why else ""
         return f": it crashed in {trace_text(end.trace)}{last_error}"
 
     line = end.exception or end.alarm or report_text(end.report) or end.error or " / ".join(end.log[-2:])

@@ -10,6 +10,7 @@ from collections import defaultdict
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.history import checks
@@ -21,6 +22,8 @@ SEEN: Final = "statements_seen"
 HIT: Final = "statements_hit"
 """Counts the statements that each action of the run has hit, as far as it applies to them."""
 HIT_BY: Final = "hit_by_"
+AT_LEASE: Final = "statements at the lease"
+"""The name of the check that lists, as its reason, the statements that the key of the lease has matched."""
 NAMED_MAX: Final = 3
 
 
@@ -32,6 +35,7 @@ class _Injected(msgspec.Struct):
     hits: dict[str, int] = {}
     fallback: str = ""
     is_complete: bool = True
+    lease: bool = False
 
 
 class StatementCoverage:
@@ -70,6 +74,8 @@ class StatementCoverage:
             counts = {SEEN: len(seen), HIT: len(never_missed)}
             counts |= {HIT_BY + action: len(names) for action, names in hit.items()}
             results.append(checks.passed(self.name, **counts))
+        if at_lease := sorted({name for fault in faults if fault.lease for name in fault.hits}):
+            results.append(replace(checks.passed(AT_LEASE, statements=len(at_lease)), why="; ".join(at_lease)))
         for action, missed_names in missed.items():
             if missed_names:
                 examples = "; ".join(missed_names[:NAMED_MAX])

@@ -11,9 +11,12 @@ import functools
 import hashlib
 import re
 import shlex
-from collections.abc import Callable
+import struct
+from collections import deque
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from kingslayer.clusters.agent.request_places import keys_of, tables_of
 from kingslayer.clusters.agent.sql_conflicts import Conflicts
 
 INVALID = b"kingslayer_refuses_this"
@@ -21,9 +24,46 @@ INVALID = b"kingslayer_refuses_this"
 MESSAGE_BYTES_MAX = 1 << 26
 SQL_BYTES_MAX = 1 << 14
 NAME_CHARS_MAX = 240
+POSTGRES_PORT = 5432
 REDIS_PORT = 6379
 INLINE_BYTES_MAX = 1 << 16
 """Redis refuses a longer inline command."""
+
+
+class SqlContent(NamedTuple):
+    """What a request to PostgreSQL executes.
+
+    Attributes:
+        sql: its SQL, and that of the prepared statements that it runs with EXECUTE.
+        bind: the Bind message with its values, if it has one.
+    """
+
+    sql: bytes = b""
+    bind: bytes = b""
+
+    def text(self) -> bytes:
+        """Return the SQL and its values. The two numbers of an advisory lock appear as "7, 42"."""
+        values = _bound_values(self.bind)
+        return b"\n".join([self.sql, b", ".join(value.data for value in values), b", ".join(map(_spelled, values))])
+
+    def places(self) -> list[str]:
+        """Return its tables; see request_places.py."""
+        return tables_of(_outline(self.sql[:SQL_BYTES_MAX]))
+
+
+class RedisContent(NamedTuple):
+    """What a request to Redis executes. `script` is the source of the script that it runs, if that is known."""
+
+    words: Sequence[bytes]
+    script: bytes = b""
+
+    def text(self) -> bytes:
+        """Return the command and its script."""
+        return b" ".join([*self.words, self.script])
+
+    def places(self) -> list[str]:
+        """Return its keys; see request_places.py."""
+        return keys_of(self.words, self.script)
 
 
 class DatabaseRequest(NamedTuple):
@@ -38,7 +78,7 @@ class DatabaseRequest(NamedTuple):
         hidden_answers: how many answers before that error belong to the refusal, and must not reach the replica.
         conflict: this request, with the refusal of a serialization failure or a deadlock, if it can have one.
         setup: the name of a command that only prepares a session. Faults hit it only while a replica starts.
-        sources: what it executes besides its own bytes: a prepared statement with its values, or a stored script.
+        content: what it executes.
     """
 
     data: bytes
@@ -50,19 +90,27 @@ class DatabaseRequest(NamedTuple):
     hidden_answers: int = 0
     conflict: DatabaseRequest | None = None
     setup: str = ""
-    sources: bytes = b""
+    content: SqlContent | RedisContent = SqlContent()
 
     def names(self, word: str) -> bool:
         """Return whether it contains a word, such as a key or a table. "lease" is not in "release"."""
-        return bool(_word_pattern(word).search(b"%s\n%s" % (self.data, self.sources)))
+        return has_word(self.content.text(), word)
+
+
+def has_word(text: bytes, word: str) -> bool:
+    """Return whether a text contains a whole word or phrase, in upper or lower case."""
+    return bool(_word_pattern(word).search(text))
 
 
 @functools.lru_cache(8)
 def _word_pattern(word: str) -> re.Pattern[bytes]:
-    # PostgreSQL's values follow their length, whose last byte may look like a letter.
-    before = rb"(?:(?<!\w)|(?<=\0.))" if word[0].isalnum() else b""
+    """Return the pattern of a word or a phrase. The amount of white space in a phrase does not matter."""
+    before = rb"(?<!\w)" if word[0].isalnum() else b""
+    if word[0].isdigit():  # the placeholder $1 is not the number 1
+        before += rb"(?<!\$)"
     after = rb"(?!\w)" if word[-1].isalnum() else b""
-    return re.compile(before + re.escape(word.encode()) + after, re.DOTALL | re.IGNORECASE)
+    parts = [rb"\s+".join(map(re.escape, part.split())) for part in word.encode().split(b",")]
+    return re.compile(before + rb"\s*,\s*".join(parts) + after, re.IGNORECASE)
 
 
 class Dialect:
@@ -72,16 +120,16 @@ class Dialect:
         is_parsed: whether all requests so far could be parsed.
         unsent: the start of a request whose end has not arrived.
         unanswered: the start of an answer whose end has not arrived.
-        refusing: the request whose refusal has been sent. It is None again once the database has answered.
-        was_skipped: whether the database skipped the last refusal, because its pipeline had already failed.
+        refusing: the requests whose refusals have been sent, and not yet answered.
+        refused: those whose refusals the database has answered. It skips a refusal in a pipeline that has failed.
     """
 
     def __init__(self) -> None:
         self.is_parsed = True
         self.unsent = bytearray()
         self.unanswered = bytearray()
-        self.refusing: DatabaseRequest | None = None
-        self.was_skipped = False
+        self.refusing: deque[DatabaseRequest] = deque()
+        self.refused: deque[DatabaseRequest] = deque()
         self._previous = ""
 
     def requests(self, data: bytes) -> list[DatabaseRequest]:
@@ -122,6 +170,11 @@ def dialect_of(first: bytes, port: int = 0) -> Dialect:
     # A length, followed by PostgreSQL's protocol version 3 or by the code of a special request, such as SSLRequest.
     if re.match(rb"\0\0..(\0\x03\0|\x04\xd2\x16).", first, re.DOTALL):
         return Postgres()
+    # The first packet may end before it shows the protocol.
+    if port == POSTGRES_PORT and len(first) < _GREETING_BYTES and first.startswith(b"\0"):
+        return Postgres()
+    if port == REDIS_PORT and first.startswith(b"*"):
+        return RedisDialect()
     # An inline command is a line of words. HTTP and memcached have such lines, too, so only the port tells them apart.
     is_inline = port == REDIS_PORT and first[:1].isalpha()
     return RedisDialect() if is_inline or re.match(rb"\*\d+\r\n", first) else Dialect()
@@ -140,6 +193,8 @@ def _digest(data: bytes) -> str:
 
 # --- PostgreSQL ------------------------------------------------------------------------------------------------------
 
+_GREETING_BYTES = 8
+_INTEGER_BYTES = (2, 4, 8)
 _ENCRYPTION = (b"\x04\xd2\x16\x2f", b"\x04\xd2\x16\x30")
 _TOKENS = re.compile(
     r"""(?P<identifier> "[^"]*" )
@@ -159,6 +214,8 @@ _COMMIT = re.compile(r"(COMMIT|END|PREPARE TRANSACTION)\b", re.IGNORECASE)
 _CHANNEL_OR_CURSOR = re.compile(
     r'^((?:UN)?LISTEN|NOTIFY|DECLARE|CLOSE|(?:FETCH|MOVE) .*?\b(?:FROM|IN)) (?:"[^"]*"|\w+)', re.IGNORECASE
 )
+_PREPARE_OR_EXECUTE = re.compile(rb"\b(?:PREPARE|EXECUTE)\b", re.IGNORECASE)
+_PREPARED_NAME = re.compile(r' ?(?P<verb>PREPARE|EXECUTE) (?:"(?P<quoted>[^"]*)"|(?P<plain>\w+))', re.IGNORECASE)
 _CANCELED = b"SERROR\0VERROR\0C57014\0Mcanceling statement due to user request\0\0"
 _TERMINATED = b"SFATAL\0VFATAL\0C57P01\0Mterminating connection due to administrator command\0\0"
 
@@ -219,6 +276,40 @@ def sql_name(sql: bytes) -> str:
     return f"{name[:NAME_CHARS_MAX]} #{_digest(whole.encode())}"
 
 
+class _BoundValue(NamedTuple):
+    data: bytes
+    is_binary: bool
+
+
+def _bound_values(bind: bytes) -> list[_BoundValue]:
+    """Return the values of a Bind message that are not NULL; none if it is malformed."""
+    values = []
+    try:
+        _portal, _statement, fields = bind[5:].split(b"\0", 2)
+        (format_count,) = struct.unpack_from(">H", fields)
+        *formats, value_count = struct.unpack_from(f">{format_count + 1}H", fields, 2)
+        if format_count <= 1:  # one format holds for all values, and the default is text
+            formats = (formats or [0]) * value_count
+
+        position = 2 * (format_count + 2)
+        for value_format in formats:
+            (size,) = struct.unpack_from(">i", fields, position)
+            position += 4
+            if size >= 0:
+                values.append(_BoundValue(fields[position : position + size], is_binary=bool(value_format)))
+                position += size
+    except (ValueError, struct.error):
+        return []
+    return values
+
+
+def _spelled(value: _BoundValue) -> bytes:
+    """Return a value in digits if it may be a binary integer. Often only the database knows its type."""
+    if value.is_binary and len(value.data) in _INTEGER_BYTES:
+        return b"%d" % int.from_bytes(value.data, "big", signed=True)
+    return value.data
+
+
 def message(kind: bytes, body: bytes) -> bytes:
     """Return a message of PostgreSQL's protocol."""
     return kind + (len(body) + 4).to_bytes(4, "big") + body
@@ -268,8 +359,7 @@ class Postgres(Dialect):
         self._round_trips_sent = 1  # the login is the first
         self._round_trips_answered = 0
         self._prepared: dict[bytes, bytes] = {}
-        self._portals: dict[bytes, bytes] = {}
-        self._last_bind = b""
+        self._portals: dict[bytes, SqlContent] = {}
         self._conflicts = Conflicts()
         self._withheld: list[bytes] = []
 
@@ -290,28 +380,27 @@ class Postgres(Dialect):
         first_field, _, rest = data[5:SQL_BYTES_MAX].partition(b"\0")
         second_field = rest.partition(b"\0")[0]
         if kind == b"Q":
-            query = self._execution(data, first_field, message(b"Q", INVALID + b"\0"))
+            query = self._execution(data, SqlContent(data[5:-1]), message(b"Q", INVALID + b"\0"))
             self._round_trips_sent += 1
             return query
         if kind == b"E":
             # Only the first Execute of a portal runs its statement. Later ones fetch more rows.
-            sql = self._portals.pop(first_field, b"")
-            execution = self._execution(data, sql, message(b"E", INVALID + bytes(5)))
-            return execution._replace(sources=b"%s\n%s" % (sql, self._last_bind))
+            portal = self._portals.pop(first_field, SqlContent())
+            return self._execution(data, portal, message(b"E", INVALID + bytes(5)))
 
         if kind in (b"S", b"F"):
             self._round_trips_sent += 1
         elif kind == b"P":
             self._prepared[first_field] = second_field
         elif kind == b"B":
-            self._portals[first_field] = self._prepared.get(second_field, b"")
-            self._last_bind = data[:SQL_BYTES_MAX]
+            self._portals[first_field] = SqlContent(self._prepared.get(second_field, b""), data)
         elif kind == b"C" and first_field.startswith(b"S"):  # closes a prepared statement, not a portal
             self._prepared.pop(first_field[1:], None)
         return DatabaseRequest(data)
 
-    def _execution(self, data: bytes, sql: bytes, refusal: bytes) -> DatabaseRequest:
-        """Return the request for a message that runs `sql`, with the refusals that a fault may send in its place."""
+    def _execution(self, data: bytes, content: SqlContent, refusal: bytes) -> DatabaseRequest:
+        """Return the request for a message that runs SQL, with the refusals that a fault may send in its place."""
+        sql = content.sql[:SQL_BYTES_MAX].partition(b"\0")[0]
         statement = sql_name(sql)
         conflict_error = self._conflicts.error_at(_outline(sql))
         if self._is_aborted or not statement:
@@ -319,7 +408,9 @@ class Postgres(Dialect):
 
         commits = bool(_COMMIT.match(statement))
         name = self._name_in_context(statement, commits=commits)
-        request = DatabaseRequest(data, name, refusal, round_trip=self._round_trips_sent + 1, error=_CANCELED)
+        content = content._replace(sql=b";\n".join([*self._follow_prepared(sql), content.sql]))
+        round_trip = self._round_trips_sent + 1
+        request = DatabaseRequest(data, name, refusal, round_trip=round_trip, error=_CANCELED, content=content)
         if conflict_error:
             conflict = request._replace(error=b"SERROR\0VERROR\0%s\0\0" % conflict_error)
             request = request._replace(conflict=_with_rollback(conflict) if commits else conflict)
@@ -329,6 +420,21 @@ class Postgres(Dialect):
             request = request._replace(refusal=refusal + sync, is_fatal=True, error=_TERMINATED)
         return request
 
+    def _follow_prepared(self, sql: bytes) -> list[bytes]:
+        """Remember what SQL's PREPARE defines, and return the prepared statements that its EXECUTE runs."""
+        if not _PREPARE_OR_EXECUTE.search(sql):
+            return []
+
+        executed = []
+        for statement in _without_values(sql, lambda value: value.replace(";", " ")).split(";"):
+            if found := _PREPARED_NAME.match(statement):
+                name = (found["plain"].lower() if found["plain"] else found["quoted"]).encode()
+                if found["verb"].upper() == "PREPARE":
+                    self._prepared[name] = statement[found.end() :].encode()
+                else:
+                    executed.append(self._prepared.get(name, b""))
+        return executed
+
     def _end_round_trip(self, answer: bytes) -> None:
         """Handle a ReadyForQuery. Its last byte is "E" in a failed transaction, and "I" outside of any transaction."""
         self._is_aborted = answer.endswith(b"E")
@@ -336,9 +442,8 @@ class Postgres(Dialect):
         if answer.endswith(b"I") and self._round_trips_answered == self._round_trips_sent:
             self._conflicts.end_transaction()
         # If the refusal's pipeline has ended without the expected error, the database has skipped the refusal.
-        if self.refusing and self.refusing.round_trip <= self._round_trips_answered:
-            self.refusing = None
-            self.was_skipped = True
+        while self.refusing and self.refusing[0].round_trip <= self._round_trips_answered:
+            self.refusing.popleft()
 
     def answers(self, data: bytes) -> bytes:
         self.unanswered += data
@@ -361,7 +466,7 @@ class Postgres(Dialect):
 
     def _translated(self, answer: bytes) -> list[bytes]:
         """Return what the replica gets for one message of the database."""
-        refusing = self.refusing
+        refusing = self.refusing[0] if self.refusing else None
         kind = answer[:1]
         if kind in b"ANS":  # notifications, notices and settings may come at any time
             return [answer]
@@ -380,8 +485,7 @@ class Postgres(Dialect):
             answer = message(b"E", refusing.error)
             if refusing.is_fatal:
                 self.unanswered.clear()
-            self.refusing = None
-            self.was_skipped = False
+            self.refused.append(self.refusing.popleft())
         return [*withheld, answer]
 
 
@@ -517,9 +621,12 @@ class RedisDialect(Dialect):
         # An EXEC with an argument discards the transaction, as a refused EXEC does.
         refusal = (b"*2\r\n$4\r\nEXEC\r\n" if commits else b"*1\r\n") + b"$%d\r\n%s\r\n" % (len(INVALID), INVALID)
         name = self._name_in_context(statement, commits=commits)
-        calls_stored_script = statement.startswith("EVALSHA") and len(words) > 1
-        script = _scripts.get(words[1][:8].decode(errors="replace"), b"") if calls_stored_script else b""
-        return DatabaseRequest(bytes(self.unsent[:end]), name, refusal, setup=setup, sources=script)
+        script = b""
+        if statement.startswith("EVAL") and len(words) > 1:
+            is_stored = statement.startswith("EVALSHA")
+            script = _scripts.get(words[1][:8].decode(errors="replace").lower(), b"") if is_stored else words[1]
+        content = RedisContent(words, script)
+        return DatabaseRequest(bytes(self.unsent[:end]), name, refusal, setup=setup, content=content)
 
     def _size_at(self, start: int, sign: bytes) -> tuple[int, int] | None:
         """Return the number in a line such as "$5", and where the line ends; None if it is incomplete."""
@@ -532,15 +639,16 @@ class RedisDialect(Dialect):
         raise ValueError("no size")
 
     def answers(self, data: bytes) -> bytes:
-        """Return what the replica gets: the database's bytes, with BUSY in place of the error for our refusal."""
-        if self.refusing is None:
+        """Return what the replica gets: the database's bytes, with BUSY in place of the errors for our refusals."""
+        if not self.refusing:
             return data
 
         # Every answer ends with a line break, so a complete answer is never held back.
         self.unanswered += data
         lines = _take(self.unanswered, self.unanswered.rfind(b"\n") + 1)
-        lines, count = _REFUSED.subn(_BUSY, lines, 1)
-        if count:
-            self.refusing = None
+        lines, count = _REFUSED.subn(_BUSY, lines, len(self.refusing))
+        for _ in range(count):
+            self.refused.append(self.refusing.popleft())
+        if not self.refusing:
             lines += _take(self.unanswered, len(self.unanswered))
         return lines

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import subprocess
     from collections.abc import Callable
 
+    from kingslayer.clusters.agent.children import Children
     from kingslayer.clusters.agent.output import Output
     from kingslayer.clusters.agent.seccomp import Seccomp
 
@@ -41,9 +42,11 @@ class Machine:
         logs: the folder of the server's logs. It is `folder`, unless that has a disk of its own.
         server: the server process; None if it is dead.
         foreign: whether the server is not a child of the agent, but every other process that the agent sees.
+        has_own_pids: whether the node has a PID namespace of its own.
         sent: the signals that the harness has sent to this server.
         ends: servers that ended although the harness ended none: when (CLOCK_MONOTONIC in ns), and the other fields of
             kingslayer.api.nodes.ServerEnd.
+        children: notices the crashes of the server's descendants; None before the first server.
         born_ns, output: when the last server started (CLOCK_MONOTONIC), and what copies its output to its log.
         stalls: when the machine did not run: begin and end (CLOCK_MONOTONIC in ns).
         select: waits for the selector, for at most this many seconds.
@@ -68,8 +71,10 @@ class Machine:
         self.logs = self.folder
         self.server: subprocess.Popen[bytes] | None = None
         self.foreign = False
+        self.has_own_pids = False
         self.sent: set[int] = set()
         self.ends: list[tuple[int, dict[str, Any]]] = []
+        self.children: Children | None = None
         self.born_ns = 0
         self.output: Output | None = None
         self.stalls: list[tuple[int, int]] = []
@@ -119,10 +124,18 @@ class Machine:
                         self.output.flush()
                     # The server died of a signal that the harness sent, or exited after a signal other than a pause.
                     ended_by_harness = -code in self.sent if code < 0 else self.sent - {signal.SIGSTOP, signal.SIGCONT}
+                    if self.children:
+                        self.children.server_ended(code, is_recorded=not ended_by_harness)
                     if not ended_by_harness:
                         self.note_end(code)
                 elif (message := self.jobs.finish(pid, os.waitstatus_to_exitcode(status))) is not None:
                     self.reply(message)
+
+    def note_signal(self, number: int) -> None:
+        """Note that the harness is about to signal the server. It has not caused the crashes so far."""
+        if self.children:
+            self.children.look()
+        self.sent.add(number)
 
     def note_end(self, code: int) -> None:
         """Record in `ends` that the server has exited by itself, with its exit code and the end of its output."""
@@ -146,7 +159,7 @@ class Machine:
 
     def kill_all(self) -> None:
         """Kill every process below the agent."""
-        self.sent.add(signal.SIGKILL)
+        self.note_signal(signal.SIGKILL)
         self.kill(lambda: descendants(os.getpid(), parents()))
 
     def kill(self, find: Callable[[], set[int]]) -> None:

@@ -27,6 +27,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent import condition, host_root, identity, log_filter
+from kingslayer.clusters.agent.children import Children
 from kingslayer.clusters.agent.data_files import data_files
 from kingslayer.clusters.agent.firewall import address
 from kingslayer.clusters.agent.host_files import name_user, own_shared_memory, show
@@ -114,6 +115,8 @@ class NodeAgent:
     def tick(self) -> float:
         """Let every part do what is due; return the seconds until the next time."""
         times = [WAIT_S, self.machine.jobs.tick(), *(part.tick() for part in self.parts.values())]
+        if self.machine.children:
+            times.append(self.machine.children.tick())
         return min(seconds for seconds in times if seconds is not None)
 
     def close_parts(self) -> None:
@@ -229,6 +232,7 @@ class NodeAgent:
             with contextlib.suppress(OSError), open(FIRST_FREE_PORT, "w") as file:  # in containers it is 0 already
                 file.write("0")
         machine = self.machine
+        machine.has_own_pids = is_dedicated_machine
         machine.ip = address(ip)
         machine.peers = [address(peer) for peer in peers]
         machine.folder = folder
@@ -257,6 +261,8 @@ class NodeAgent:
         self.has_raw_sockets = False
         self.arrivals.clear()
         self.machine.ends.clear()
+        if self.machine.children:
+            self.machine.children.forget_crashes()
         self.machine.stalls.clear()
         for part in self.parts.values():
             part.heal()
@@ -312,6 +318,8 @@ class NodeAgent:
             identity.cover_on_host(machine.name, machine.hosts)
 
         default_env = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
+        # As Docker and Kubernetes do. Many programs take it for their identity.
+        default_env["HOSTNAME"] = (root and root["hostname"]) or machine.name or os.uname().nodename
         if self.search_path and root is None:
             default_env["PATH"] = f"{self.search_path}:{default_env['PATH']}"
         if root and root["user"]:  # Docker sets no LANG, and the image may lack that locale
@@ -323,6 +331,11 @@ class NodeAgent:
         env = {**default_env, "ANTITHESIS_SDK_LOCAL_OUTPUT": os.path.join(machine.logs, assertions), **env}
 
         machine.close_output()
+        children = machine.children or Children(
+            machine.sent, lambda: machine.seccomp, has_own_pids=machine.has_own_pids
+        )
+        machine.children = children
+        children.reset(argv)
         machine.born_ns = time.monotonic_ns()
         arrivals = self.arrivals.setdefault(log, LineArrivals())
         output = Output(machine.selector, os.path.join(machine.logs, log), arrivals)
@@ -342,6 +355,7 @@ class NodeAgent:
         finally:
             output.started()
 
+        children.server = machine.server.pid
         wait_until_loaded(machine.server.pid)
         for part in self.parts.values():
             part.server_started()
@@ -349,7 +363,7 @@ class NodeAgent:
 
     def do_signal(self, number: int) -> None:
         """Send a signal to the server and its children."""
-        self.machine.sent.add(number)
+        self.machine.note_signal(number)
         for pid in self.machine.family():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
@@ -364,6 +378,17 @@ class NodeAgent:
         self.machine.reap()
         now_ns = time.monotonic_ns()
         return [{"ago_ns": now_ns - end_ns, **end} for end_ns, end in self.machine.ends]
+
+    def do_child_crashes(self) -> dict[str, Any]:
+        """Return the crashes of the servers' descendants; see `RemoteNode.child_crashes`."""
+        children = self.machine.children
+        if children is None:
+            return {"crashes": [], "why_unwatched": ""}
+        self.machine.reap()
+        children.look()
+        now_ns = time.monotonic_ns()
+        crashes = [{"ago_ns": now_ns - crashed_ns, **crash} for crashed_ns, crash in children.crashes]
+        return {"crashes": crashes, "why_unwatched": children.why_unwatched}
 
     def do_arrivals(self, log: str) -> list[tuple[int, int]]:
         """Return offsets in a log, each with how many ns ago the output from there on arrived."""

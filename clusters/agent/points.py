@@ -171,7 +171,7 @@ class Points(Part):
         return None
 
     def _kill(self) -> None:
-        self.machine.sent.add(signal.SIGKILL)
+        self.machine.note_signal(signal.SIGKILL)
         self.dying = {self.thread, *self.machine.family()}
         for pid in self.dying:
             with contextlib.suppress(ProcessLookupError):

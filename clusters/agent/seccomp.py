@@ -38,10 +38,13 @@ NUMBERS: dict[str, tuple[int, ...]] = {
     "renameat2": (316, 276), "unlinkat": (263, 35), "rename": (82,), "unlink": (87,), "rmdir": (84,),
     "io_submit": (209, 2), "copy_file_range": (326, 285), "sendfile": (40, 71), "splice": (275, 76), "link": (86,),
     "linkat": (265, 37), "symlink": (88,), "symlinkat": (266, 36), "mkdir": (83,), "mkdirat": (258, 34), "open": (2,),
-    "openat": (257, 56), "creat": (85,), "seccomp": (317, 277),
+    "openat": (257, 56), "creat": (85,), "seccomp": (317, 277), "kill": (62, 129), "pidfd_send_signal": (424, 424),
 }  # fmt: skip
 STREAMED = ("write", "writev", "sendfile")
 """The calls that servers also use for sockets and for what they print."""
+KILLS = ("kill", "pidfd_send_signal")
+"""The calls with which a process signals another one."""
+CRASH_SIGNALS = (4, 6, 7, 8, 11)  # SIGILL, SIGABRT, SIGBUS, SIGFPE and SIGSEGV
 LINUX_MIN = (5, 5)  # before it, the agent cannot let a call go on
 SET_MODE_FILTER = 1
 GET_NOTIF_SIZES = 3
@@ -68,11 +71,12 @@ SET_FLAGS = 0x40082104
 ON_ONE_PROCESSOR = 1  # SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP, Linux 6.6
 STDERR = 2
 CONDITIONS = {
-    **dict.fromkeys(STREAMED, (0, JUMP_IF_MORE, STDERR)),  # what the server prints is not data
-    "open": (1, JUMP_IF_SET, os.O_TRUNC | os.O_CREAT),
-    "openat": (2, JUMP_IF_SET, os.O_TRUNC | os.O_CREAT),
+    **dict.fromkeys(STREAMED, (0, JUMP_IF_MORE, [STDERR])),  # what the server prints is not data
+    "open": (1, JUMP_IF_SET, [os.O_TRUNC | os.O_CREAT]),
+    "openat": (2, JUMP_IF_SET, [os.O_TRUNC | os.O_CREAT]),
+    **dict.fromkeys(KILLS, (1, JUMP_IF_EQUAL, [*CRASH_SIGNALS])),
 }
-"""The calls that are reported only if an argument passes a test: the argument's index, the test, and its operand."""
+"""The calls that are reported only if an argument passes a test: its index, the test, and each operand to try."""
 LOOK_S = 0.1
 PR_GET_SECCOMP = 21
 PARTS = ("file_points", "flush_delay")
@@ -164,8 +168,10 @@ class Seccomp:
         """Wait like the selector, but do not return for calls that no part holds: there are thousands a second."""
         poll = select.poll()
         end_s = time.monotonic() + timeout_s
-        for descriptor in self.selector.get_map():
-            poll.register(descriptor, select.POLLIN)
+        for key in self.selector.get_map().values():
+            reading = select.POLLIN if key.events & selectors.EVENT_READ else 0
+            writing = select.POLLOUT if key.events & selectors.EVENT_WRITE else 0
+            poll.register(key.fd, reading | writing)
         while (left_s := end_s - time.monotonic()) > 0:
             ready = poll.poll(left_s * 1000)
             # Keep waiting only if the sole event is a system call that no part holds.
@@ -293,8 +299,11 @@ def install_filter(names: Mapping[int, str], to: socket.socket) -> None:
     for number, name in names.items():
         lines = [notify]
         if name in CONDITIONS:
-            argument, jump, operand = CONDITIONS[name]
-            lines = [(LOAD, 0, 0, FIRST_ARGUMENT_AT + 8 * argument), (jump, 0, 1, operand), notify, allow]
+            argument, jump, operands = CONDITIONS[name]
+            lines = [(LOAD, 0, 0, FIRST_ARGUMENT_AT + 8 * argument)]
+            for operand in operands:
+                lines += [(jump, 0, 1, operand), notify]
+            lines.append(allow)
         program += [(JUMP_IF_EQUAL, 0, len(lines), number), *lines]
     program.append(allow)
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *line) for line in program))

@@ -16,11 +16,11 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kingslayer.clusters.agent.dialects import DatabaseRequest, Dialect, dialect_of, titled
+from kingslayer.clusters.agent.dialects import NAME_CHARS_MAX, DatabaseRequest, Dialect, dialect_of, has_word, titled
 from kingslayer.clusters.agent.statement_turns import Turns
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
 PIECE_BYTES = 1 << 16
 BACKLOG_BYTES_MAX = 1 << 22
@@ -28,7 +28,9 @@ RETRY_S = 0.002
 """The time between attempts to write to a full socket. The agent's loop waits only for input."""
 SO_ATTACH_FILTER = 26
 STATEMENTS_MAX = 200
-"""Further statements pass unseen. A program that has more probably puts values into its identifiers."""
+"""Further statements pass unseen, unless they name the lease. Such a program puts values into its identifiers."""
+PLACES_MAX = 100
+"""The limit on the places that are listed for one statement that names the lease."""
 REST_S = 0.25
 """The time between two hits of one statement. Meanwhile the other statements get their turns."""
 SHORT_DELAY_S = 0.2
@@ -58,6 +60,11 @@ class StatementAim(NamedTuple):
     spared: Sequence[str] = ()
     once: bool = False
     naming: str = ""
+
+    @property
+    def hits_each(self) -> bool:
+        """Whether each request that names a word is hit, even behind another hit in the same pipeline."""
+        return bool(self.naming) and not self.once
 
 
 @dataclass
@@ -165,14 +172,14 @@ class DatabaseSession:
     """A replica's connection, and the relay's own one to the database.
 
     Attributes:
-        pending: the hit that takes effect when the database answers.
+        pending: the hits that take effect when the database answers.
         delayed: the statement that has a long delay.
         until_s: when the held requests go on, or when a silent session is closed.
     """
 
     def __init__(self, relay: StatementRelay, client: socket.socket, source: str, target: tuple[str, int]) -> None:
         self.source = source
-        self.pending: RelayHit | None = None
+        self.pending: list[RelayHit] = []
         self.delayed = ""
         self.until_s: float | None = None
         self.is_silent = False
@@ -260,20 +267,20 @@ class DatabaseSession:
         if self._has_fatal_refusal:
             return
         is_already_hit = self.pending or dialect.refusing or self.until_s is not None
-        should_hit = relay.visit(self.source, request) and not is_already_hit
+        should_hit = relay.visit(self.source, request) and (relay.aim.hits_each or not is_already_hit)
         action = relay.aim.action if should_hit else ""
 
         if action in ("refuse", "conflict", "start"):
             refused = request.conflict if action == "conflict" and request.conflict else request
-            self.pending = relay.strike(self.source, request.statement or request.setup)
-            dialect.refusing = refused
+            self.pending.append(relay.strike(self.source, request.statement or request.setup))
+            dialect.refusing.append(refused)
             # The connection stays open until the answer: pgbouncer gives none to a client that has hung up.
             self._has_fatal_refusal = refused.is_fatal
             self._database.send(refused.refusal)
             return
         if action in ("lose", "silence"):
-            self.pending = relay.strike(self.source, request.statement)
-        elif action == "delay" and relay.aim.naming and not relay.aim.once:
+            self.pending.append(relay.strike(self.source, request.statement))
+        elif action == "delay" and relay.aim.hits_each:
             self.until_s = math.inf  # until the release
             relay.count(relay.strike(self.source, request.statement))
         elif action == "delay":
@@ -288,28 +295,29 @@ class DatabaseSession:
             self._held += request.data
 
     def _take_answers(self) -> None:
-        """Pass the database's answers on to the replica, and let a pending hit take effect."""
+        """Pass the database's answers on to the replica, and let the pending hits take effect."""
         if self.is_silent:
             return
         data = self._database.receive()
         dialect = self._dialect
         is_last = self._database.is_drained
 
-        pending = self.pending
-        if data and pending and pending.action in ("lose", "silence"):
-            self._relay.count(pending)
-            self.pending = None
-            if pending.action == "silence":
+        action = self.pending[0].action if self.pending else ""
+        if data and action in ("lose", "silence"):
+            for hit in self.pending:
+                self._relay.count(hit)
+            self.pending.clear()
+            if action == "silence":
                 self._silence()
                 return
             # The database's side ends in the orderly way, so it executes all of a pipeline.
             self._replica.close(resets=True)
         elif data and dialect:
             data = dialect.answers(data)
+            while dialect.refused:
+                self._count_refusal(dialect.refused.popleft())
             if not dialect.refusing:
-                self.pending = None
-                if pending and not dialect.was_skipped:
-                    self._relay.count(pending)
+                self.pending.clear()
                 if self._has_fatal_refusal:
                     is_last = True
                     self._database.send(b"", is_last=True)
@@ -318,6 +326,14 @@ class DatabaseSession:
 
         self._replica.send(data, is_last=is_last)
         self.advance()
+
+    def _count_refusal(self, request: DatabaseRequest) -> None:
+        """Let the pending hit of a request take effect. It has none if its fault has ended meanwhile."""
+        for hit in self.pending:
+            if hit.statement == (request.statement or request.setup):
+                self.pending.remove(hit)
+                self._relay.count(hit)
+                return
 
 
 def _with_preambles(requests: Sequence[DatabaseRequest]) -> Iterator[DatabaseRequest]:
@@ -343,6 +359,7 @@ class StatementRelay:
     Attributes:
         hits: the source and the statement of each hit since the last `release`.
         strikes: the hits of the whole run.
+        matches: by source and statement, the places of the requests that have contained the aim's word.
     """
 
     def __init__(
@@ -354,7 +371,9 @@ class StatementRelay:
         self.statements: dict[str, Statement] = {}
         self.hits: list[tuple[str, str]] = []
         self.strikes: list[RelayHit] = []
+        self.matches: dict[tuple[str, str], set[str]] = {}
         self.has_unparsed = False
+        self._words_of_places: set[str] = set()
         self._turns: dict[str, Turns] = defaultdict(Turns)
         self._connections: Counter[str] = Counter()
         self.is_listening = False
@@ -396,7 +415,24 @@ class StatementRelay:
             for name, known in self.statements.items()
         }
         held = sum(session.until_s not in (None, math.inf) for session in self.sessions)
-        return {"seen": seen, "hits": self.hits, "held": held, "has_unparsed": self.has_unparsed}
+        matches = [
+            {
+                "source": source,
+                "statement": name,
+                "title": titled(name),
+                "places": sorted(places),
+                "is_spared": self._is_elsewhere(places),
+            }
+            for (source, name), places in self.matches.items()
+        ]
+        return {
+            "seen": seen,
+            "hits": self.hits,
+            "matches": matches,
+            "held": held,
+            "has_unparsed": self.has_unparsed,
+            "is_full": len(self.statements) >= STATEMENTS_MAX,
+        }
 
     def list_strikes(self) -> list[dict[str, Any]]:
         """Return the fields of each kingslayer.api.parts.StatementHit."""
@@ -407,6 +443,8 @@ class StatementRelay:
         if not aim.sources:  # from now on, each replica's start may be hit again
             self._connections.clear()
             self._have_failed_start.clear()
+        if (aim.action, aim.naming) != (self.aim.action, self.aim.naming):
+            self.matches.clear()
         self.aim = aim
 
     def release(self) -> None:
@@ -417,7 +455,7 @@ class StatementRelay:
         for known in self.statements.values():
             known.struck_s = -math.inf
         for session in self.sessions.difference(self._abandoned):
-            session.pending = None
+            session.pending.clear()
             session.until_s = None
             session.advance()
 
@@ -439,19 +477,25 @@ class StatementRelay:
                 self._note(source, request)
             return self._fails_start(source, statement or request.setup)
 
-        is_spared = aim.action and source not in aim.sources
-        if not statement or is_spared:
+        if not statement:
             return False
-        if statement not in self.statements and len(self.statements) >= STATEMENTS_MAX:
-            self.has_unparsed = True
+        is_match = False
+        if aim.naming and request.names(aim.naming):
+            places = request.content.places()
+            self._note_match(source, statement, places)
+            is_match = not self._is_elsewhere(places)
+        if aim.action and source not in aim.sources:
             return False
-        stats = self._note(source, request)
 
+        has_room = statement in self.statements or len(self.statements) < STATEMENTS_MAX
+        stats = self._note(source, request) if has_room else None
         turns = self._turns[source]
         is_armed = aim.action and (aim.statements is None or statement in aim.statements)
         if is_armed and aim.naming:
             has_had_its_hit = aim.once and any(turns.hits.values())
-            return request.names(aim.naming) and not has_had_its_hit
+            return is_match and not has_had_its_hit
+        if stats is None:
+            return False
 
         is_possible = aim.action != "conflict" or request.conflict
         may_be_hit = turns.visit(statement, stats.seen_s)
@@ -480,6 +524,26 @@ class StatementRelay:
         stats.can_conflict |= request.conflict is not None
         return stats
 
+    def _note_match(self, source: str, statement: str, places: Sequence[str]) -> None:
+        """Record that a replica has sent a request with the aim's word."""
+        if self._names_one_of(places):
+            self._words_of_places.add(self.aim.naming)
+
+        if (source, statement) in self.matches or len(self.matches) < STATEMENTS_MAX:
+            known_places = self.matches.setdefault((source, statement), set())
+            if len(known_places) < PLACES_MAX:
+                known_places.update(place[:NAME_CHARS_MAX] for place in places[:PLACES_MAX])
+
+    def _is_elsewhere(self, places: Collection[str]) -> bool:
+        """Return whether the aim's word names a table or a key, and a request with these places is about others.
+
+        Such a request is the leader's work. It has the word as a column, as a value, or in a condition that fences it.
+        """
+        return self.aim.naming in self._words_of_places and bool(places) and not self._names_one_of(places)
+
+    def _names_one_of(self, places: Collection[str]) -> bool:
+        return any(has_word(place.encode(), self.aim.naming) for place in places)
+
     def _fails_start(self, source: str, step: str) -> bool:
         """Return whether this step of a replica's start fails. Each start fails at one step that was not hit before."""
         aim = self.aim
@@ -496,7 +560,7 @@ class StatementRelay:
         self._turns[source].begin(statement, now_s, held_s)
         if self.aim.action == "start":
             self._have_failed_start.add(source)
-        else:
+        elif statement in self.statements:
             self.statements[statement].struck_s = now_s
         return RelayHit(source, statement, self.aim.action, now_s, held_s)
 

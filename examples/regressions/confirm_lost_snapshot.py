@@ -3,7 +3,8 @@
 Run as root:  unshare -mn python confirm_lost_snapshot.py power|kill ETCD
 
 The third member has a file system of its own, which is shut down without writing its journal. Afterwards that member
-becomes the leader and sends a snapshot to the first, which does the same for the second.
+becomes the leader, and never revokes a lease of the snapshot. Then it sends a snapshot to the first member, which does
+the same for the second.
 """
 
 import subprocess
@@ -15,6 +16,15 @@ from pathlib import Path
 
 from confirm_two_snapshots import IPS, SHORT_LOG, ask, put
 from loop_disk import cut_power, mount_new, run
+
+LEASE_S = 10
+LOCK = "bG9jaw=="
+
+
+def has_lock(ip):
+    while not (answer := ask(ip, "kv/range", key=LOCK)):
+        pass
+    return "kvs" in answer
 
 
 def revision(ip):
@@ -56,6 +66,9 @@ def main(how, etcd):
             pass
         server.kill()
         server.wait()
+        while not (lease := ask(first, "lease/grant", TTL=LEASE_S)):
+            pass
+        ask(first, "kv/put", key=LOCK, value="YQ==", lease=lease["ID"])
         for _ in range(50):
             put(first)
         run("sync", "-f", home)
@@ -68,6 +81,9 @@ def main(how, etcd):
             cut_power(image, home)
         start(third)
         print("linearizable reads of one key give the revisions", *map(revision, IPS))
+        make_leader(third)
+        time.sleep(4 * LEASE_S)
+        print(f"after {4 * LEASE_S} s, they have the key of a lease of {LEASE_S} s:", *map(has_lock, IPS))
         # A leader keeps its log for 30 s after it has sent a snapshot, so each snapshot gets a sender of its own.
         for sender, ip, server in zip((third, first), IPS, others, strict=False):
             make_leader(sender)

@@ -6,9 +6,8 @@ A pytest session with a budget, a night, a campaign and a hunt each have one.
 from __future__ import annotations
 
 import math
-import os
+import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from typing import Final
@@ -21,10 +20,11 @@ from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.batch.repeats import CASE_S, Repetition
+from kingslayer.harness.batch.results.results import FoundBug, sort_findings
 from kingslayer.harness.batch.shrink.run import shrink
 from kingslayer.harness.batch.unshrunk import CASES, Tried, groups
-from kingslayer.harness.batch.whole_cases import is_case_of, write_unshrunk
-from kingslayer.harness.findings import cases
+from kingslayer.harness.batch.whole_cases import WholeCases
+from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug
 from kingslayer.harness.findings.tickets import store_tickets
@@ -45,6 +45,8 @@ FIRST_S_MIN: Final = 5.0
 LATER_S_MIN: Final = 1.0
 OVERRUN_S: Final = 60.0
 """A run on a stuck cluster can take minutes. So long after the time for its bug, it is stopped."""
+RATES_EVERY_S: Final = 30.0
+"""How often the cases get the present rates of their bugs. Each time, all runs so far are counted."""
 TRIED: Final = "tried.json"
 
 
@@ -97,39 +99,58 @@ class Batch:
             journal.start_s -= max(0.0, stored.elapsed_s - journal.elapsed_s)
 
         self.sightings: list[BugSighting] = []
+        self._outcomes: list[Outcome] = []
         self._bug_count = 0
         self._counted_sightings = 0
         for outcome in journal.outcomes:
-            self.notice(outcome)
+            self._add(outcome)
 
-    def notice(self, outcome: Outcome) -> list[BugSighting]:
-        """Add the anomalies of a run, and return them."""
+        self._whole_cases = WholeCases(journal.folder, log)
+        self._bugs_at_last_write: set[tuple[str, str, Bug]] = set()
+        self._written_s = -math.inf
+        self.write_cases()
+
+    def _add(self, outcome: Outcome) -> list[BugSighting]:
         seen = outcome.sightings(self.known, with_published=self._knows_published)
         store_tickets(seen)
         self.sightings += seen
-        self._write_cases(seen)
+        self._outcomes.append(outcome)
         return seen
 
-    def _write_cases(self, seen: Sequence[BugSighting]) -> None:
-        """Give each new bug the case of its whole run at once. Shrinking replaces it, if there is time for that."""
-        folder = self.journal.folder / CASES
-        for group in groups(seen):
-            # The run of an experiment has no case, and a full disk must not end the search.
-            with suppress(HarnessError, OSError):
-                written = map(cases.read_case, cases.case_files([folder]))
-                if not any(is_case_of(case, group.example) for case in written):
-                    path = write_unshrunk(group, len(self.journal.outcomes), folder)
-                    self.log(f"new bug: {group.bug}; its case is {os.path.relpath(path)}")
+    def notice(self, outcome: Outcome) -> list[BugSighting]:
+        """Add the anomalies of a run, and return them. A new bug gets its case at once, because a kill may come."""
+        seen = self._add(outcome)
+        has_new_bug = not _new_bugs(seen) <= self._bugs_at_last_write
+        if has_new_bug or time.monotonic() >= self._written_s + RATES_EVERY_S:
+            self.write_cases()
+        return seen
+
+    def write_cases(self) -> None:
+        """Give each new bug the case of its whole run, with its rate so far. Shrinking may replace that case."""
+        # No case can repeat an experiment, and a bug that is back has its case already.
+        new = [seen for seen in self.sightings if not (seen.known or seen.summary.repeated_by)]
+        findings, _, _ = sort_findings(self._outcomes, new, ())
+        self._whole_cases.update([finding for finding in findings if not self.is_back(finding)])
+
+        self._bugs_at_last_write = _new_bugs(self.sightings)
+        self._written_s = time.monotonic()
+
+    def is_back(self, finding: FoundBug) -> bool:
+        """Return whether a new bug has appeared only as the own bug of regression cases."""
+        assert finding.bug
+        hits = (hit for repetition in self.repetitions for hit in repetition.hits)
+        return {hit.summary.store for hit in hits if finding.bug.explains(hit.traits)}.issuperset(finding.stores)
 
     def notice_case(self, repetition: Repetition) -> None:
         """Add the anomalies of a regression case."""
         self.repetitions.append(repetition)
         store_tickets(repetition.sightings)
         self.sightings += repetition.sightings
+        self._outcomes += repetition.outcomes
 
     def _unshrunk(self) -> list[SightedBug]:
         """Return the new bugs that no shrunk case reproduces. Rare ones come first: a frequent one will be back."""
-        sightings = self.sightings
+        sightings = [seen for seen in self.sightings if not seen.summary.repeated_by]  # `shrink` refuses an experiment
         for repetition in self.repetitions:
             case = repetition.case
             is_reproduced_by_minimal_case = repetition.hits and (case.found.shrunk or case.script)
@@ -188,6 +209,7 @@ class Batch:
         Args:
             to: the folder for the cases, if not the one in the batch's own folder.
         """
+        self.write_cases()
         while bugs := self._unshrunk():
             left_s = self.left_s()
             if self._owes_case and not self.tried:
@@ -207,6 +229,11 @@ class Batch:
             self.tried.append(result)
             RunFolder(self.journal.folder).write_json(TRIED, _File(self.tried, self.journal.now_s()))
         return True
+
+
+def _new_bugs(sightings: Sequence[BugSighting]) -> set[tuple[str, str, Bug]]:
+    """Return the system, the version and the bug of each anomaly that is not known."""
+    return {(seen.config.system, seen.config.version, Bug.of(seen.traits)) for seen in sightings if not seen.known}
 
 
 def _left_for_later(group: SightedBug) -> Tried:

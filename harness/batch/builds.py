@@ -20,26 +20,33 @@ from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.clusters.packages.shipment import ENTRY_BYTES_MAX, is_of_build
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.batch.build_inputs import CODE, WORD, BuildInputs
+from kingslayer.harness.batch.journal import RUNS
 from kingslayer.harness.findings import cases
+from kingslayer.harness.run.store import HISTORY
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.options.config import CLUSTER, RunConfig
 
 FILES_MAX: Final = 20_000
 _IMAGE: Final = re.compile(r"""^\s*image\s*[=:]\s*["']?([^\s"']+)""", re.MULTILINE)
+_COMMENT: Final = re.compile(r"^\s*#.*", re.MULTILINE)
 _DERIVED: Final = ("__pycache__", "node_modules")
 """Other files of the build determine the content of these folders."""
+_OF_RESULTS: Final = (HISTORY, RUNS, f"latest/{HISTORY}", "latest-night", "latest-session")
+"""A folder with such an entry is a run, a batch or a store."""
+_PYTEST_CACHE: Final = ".pytest_cache"
 _JUNIT_START_BYTES: Final = 200
 _WRITTEN: Final = b"`kingslayer shrink` wrote this test"
 
 
 def fingerprint(configs: Iterable[RunConfig]) -> str:
     """Return a hash of the user's files and images that these runs use; empty if they use none."""
+    given: set[Path] = set()
     files: set[Path] = set()
     images: set[str] = set()
     configs = list(configs)
     for config in configs:
         possible_paths = (config.binary, config.upgrade_to, config.schedule, *config.nemesis, config.workload_file())
-        files.update(Path(name) for name in possible_paths if os.path.isfile(name))
+        given.update(Path(name) for name in possible_paths if os.path.isfile(name))
         images.update(filter(None, [config.image]))
     by_custom_system = {config.system: config for config in configs if config.system not in SYSTEMS}
     for config in by_custom_system.values():
@@ -55,7 +62,7 @@ def fingerprint(configs: Iterable[RunConfig]) -> str:
                 files.update(_build_below(path) if path.is_dir() else [path])
 
     digests = []
-    for path in sorted({path.resolve() for path in files if path.is_file()}):
+    for path in sorted({path.resolve() for path in (*given, *_without_by_products(files)) if path.is_file()}):
         with suppress(OSError):  # a server cannot read that file either
             if path.suffix in (".toml", ".yaml", ".yml"):
                 images.update(_IMAGE.findall(path.read_text(errors="replace")))
@@ -84,6 +91,26 @@ def _build_below(top: Path) -> Iterator[Path]:
         folders[:] = sorted(name for name in folders if name not in _DERIVED and is_of_build(Path(folder, name)))
         paths = (Path(folder, name) for name in names)
         yield from (path for path in paths if path.is_file() and is_of_build(path) and not _is_result(path))
+
+
+def _without_by_products(files: Iterable[Path]) -> Iterator[Path]:
+    """Yield the files that no batch and no pytest has written. Any word of a description may happen to name those."""
+    here = Path.cwd()
+
+    @functools.cache
+    def is_in_results(folder: Path) -> bool:
+        if here.is_relative_to(folder) or folder == folder.parent:  # the store may be the project's own folder
+            return False
+        return _has_results(folder) or is_in_results(folder.parent)
+
+    for path in files:
+        is_by_product = _is_result(path) or is_in_results(path.absolute().parent)
+        if _is_code(path) or not is_by_product:  # a package of the user's may be called `store`, too
+            yield path
+
+
+def _has_results(folder: Path) -> bool:
+    return folder.name == _PYTEST_CACHE or any(os.path.lexists(folder / name) for name in _OF_RESULTS)
 
 
 def _is_result(path: Path) -> bool:
@@ -126,7 +153,7 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
     is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
     yield from _build_below(Path.cwd() if is_in_project else source.parent)
 
-    words = {*WORD.findall(source.read_text(errors="replace"))} if source.is_file() else ()
+    words = {*WORD.findall(_COMMENT.sub("", source.read_text(errors="replace")))} if source.is_file() else ()
     for word in words:
         # A placeholder in braces becomes a wildcard.
         pattern = re.sub(r"\{\w+\}", "*", word.removeprefix("{here}/"))

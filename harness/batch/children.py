@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -19,6 +19,7 @@ import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.processes.trees import die_with
+from kingslayer.harness.batch.heartbeat import Heartbeat
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.history.verdict import Summary
@@ -67,6 +68,9 @@ class Child:
         words = config.words()[1:]  # COMMAND replaces the program's name
         options_end = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
         hidden = ["--adapt", ",".join(config.adapts)] if config.adapts else []
+        self._heartbeat = self._files.enter_context(closing(Heartbeat()))
+        if words[0] == "run":  # other commands plan nothing after their start
+            hidden.append(f"--heartbeat={self._heartbeat.descriptor}")
         if config.own_crash:
             hidden.append(f"--own-crash={config.own_crash}")
         argv = [*COMMAND, *words[:options_end], *hidden, "--store", folder, "--json", *words[options_end:]]
@@ -76,7 +80,7 @@ class Child:
             argv,
             stdout=subprocess.PIPE,
             stderr=stderr,
-            pass_fds=scratch_fds,
+            pass_fds=(*scratch_fds, self._heartbeat.descriptor),
             start_new_session=True,
             preexec_fn=ending_with_us(),
         )
@@ -101,6 +105,10 @@ class Child:
         return Outcome(
             self._config, summary, is_refused=code == UsageError.exit_code, processor_s=self.process.processor_s
         )
+
+    def has_progressed(self) -> bool:
+        """Return whether the run has gone on by its plan since the last call."""
+        return self._heartbeat.has_beaten()
 
     def close(self) -> None:
         """Kill the process if it is still running, and remove its temporary store."""

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.border import ByName
+from kingslayer.harness.batch.heartbeat import OVERTIME_FACTOR
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import POLL_S
 from kingslayer.harness.batch.warm import Machines, Warm, machines_for
@@ -26,10 +27,10 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
-OUTER_FACTOR: Final = 10
-"""A run's hard timeout is `OUTER_FACTOR * time limit + OUTER_S`.
+OUTER_FACTOR: Final = OVERTIME_FACTOR
+"""A run is stopped after `OUTER_FACTOR * time limit + OUTER_S`, unless it has gone by its plan in the last OUTER_S.
 
-OUTER_S covers downloads, boot and checking. An `--exact` run uses EXACT_FACTOR instead.
+OUTER_S covers downloads and the boot, or the checks. An `--exact` run uses EXACT_FACTOR instead.
 """
 EXACT_FACTOR: Final = 100
 """Replaces OUTER_FACTOR for `--exact` runs, whose emulated time passes much more slowly than real time."""
@@ -48,6 +49,9 @@ class RunProcess(Protocol):
 
     def outcome(self, timeout_s: float) -> Outcome:
         """Wait for the end of the run, and return its outcome. Raise TimeoutError if the run is still active."""
+
+    def has_progressed(self) -> bool:
+        """Return whether the run has gone on by its plan since the last call."""
 
     def close(self) -> None:
         """End the process, and remove its files."""
@@ -78,7 +82,7 @@ def usual_jobs(configs: Iterable[RunConfig]) -> int:
 
 
 def hard_timeout_s(config: RunConfig) -> float:
-    """Return the time after which a run is stopped."""
+    """Return the time after which a run is stopped, unless it still makes progress."""
     factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
     return OUTER_S + factor * config.time_limit_s
 
@@ -165,14 +169,13 @@ class LocalExecutor:
     def _await(self, config: RunConfig, runner: RunProcess) -> Outcome:
         """Wait for a run until its hard timeout, and return its outcome with its duration."""
         start_s = time.monotonic()
-        limit_s = hard_timeout_s(config)
         self._busy[runner.process] = config
         try:
             if self.is_stopped:  # `stop` came after the check in `run`, and may have missed this process
                 runner.process.send_signal(signal.SIGINT)
-            outcome = self._outcome(config, runner, start_s + limit_s)
+            outcome = self._outcome(config, runner, start_s + hard_timeout_s(config))
         except TimeoutError:
-            outcome = _ended(config, runner, f"the run did not end within {limit_s:g} s")
+            outcome = _ended(config, runner, f"the run did not end within {time.monotonic() - start_s:.0f} s")
         finally:
             del self._busy[runner.process]
 
@@ -184,12 +187,14 @@ class LocalExecutor:
         """Wait for a run's outcome. If the run ignores `stop`, its outcome is an error.
 
         Raises:
-            TimeoutError: the run is still active at `end_s`.
+            TimeoutError: the run is still active at `end_s`, and has made no progress for OUTER_S.
         """
         while not self.is_stopped:
             try:
                 return runner.outcome(POLL_S)
             except TimeoutError:
+                if runner.has_progressed():
+                    end_s = max(end_s, time.monotonic() + OUTER_S)
                 if time.monotonic() >= end_s:
                     raise
         with suppress(TimeoutError):

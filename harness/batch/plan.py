@@ -26,6 +26,7 @@ from kingslayer.harness.batch.repeats import Repetition, repeat
 from kingslayer.harness.batch.results import formats
 from kingslayer.harness.batch.results.results import Results, results_of
 from kingslayer.harness.batch.sessions.record import Replayed
+from kingslayer.harness.batch.written_cases import written_in
 from kingslayer.harness.findings import cases
 from kingslayer.harness.findings.checkout import on_build
 from kingslayer.harness.findings.known import shared_with_runs
@@ -82,7 +83,7 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
         ClusterError: no backend works, the scheduler has gone away, or the store cannot be written.
     """
     case_folders = [cases.FOLDER, plan.known_file.parent / cases.FOLDER, *filter(None, [plan.to])]
-    known = cases.known_bugs(plan.known_file, log, *case_folders)
+    known = cases.known_bugs(plan.known_file, *case_folders)
     with shared_with_runs(known), executor.connected(log) as connected, ExitStack() as pool_stack:
         pool = pool_stack.enter_context(plan.pool(connected, store, log))
         with open_journal(store, plan.identity, plan.seed, fingerprint(plan.configs())) as journal:
@@ -106,6 +107,7 @@ def run_batch(plan: Plan, store: Path, executor: ExecutorConfig, log: Callable[[
                     pool_stack.close()
                     is_finished = _follow_up(plan, batch, repetitions, store)
             finally:
+                batch.write_cases()
                 results = _results(plan, batch, is_finished=is_finished)
                 if plan.report:
                     plan.report(results, journal.outcomes)
@@ -120,9 +122,13 @@ def _follow_up(plan: Plan, batch: Batch, repetitions: Sequence[Repetition], stor
     journal = batch.journal
     has_ended_early = not batch.is_search_over(batch.run_s())
 
-    # An open case can add nothing if the search has seen its bug.
+    # An open case can add nothing if the search has seen its bug. Its runs before an interruption still count.
     appeared = {seen.known.source for seen in batch.sightings if seen.known}
-    repetitions = [repetition for repetition in repetitions if repetition.case.as_known().source not in appeared]
+    repetitions = [
+        repetition
+        for repetition in repetitions
+        if repetition.case.as_known().source not in appeared or repetition.key() in journal.of_cases
+    ]
     if repetitions:
         # A resumed batch that has begun shrinking starts no runs. It only counts those in its journal.
         until_s = -math.inf if batch.tried else time.monotonic() + batch.left_s() - batch.shrinking_s()
@@ -191,7 +197,7 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         for repetition in batch.repetitions
         if repetition.answer == "not judged" and not repetition.wants_run
     }
-    return results_of(
+    results = results_of(
         outcomes,
         batch.sightings,
         batch.known,
@@ -201,6 +207,8 @@ def _results(plan: Plan, batch: Batch, *, is_finished: bool) -> Results:
         untested=plan.untested(outcomes, is_finished=is_finished) | crashed | unjudged_cases,
         replayed=[*map(Replayed.of, batch.repetitions)],
         tried=batch.tried,
+        written=written_in(journal.folder),
         uncounted=case_outcomes,
         known_file=os.path.relpath(plan.known_file.resolve(), journal.folder.resolve()),
     )
+    return replace(results, new=[replace(finding, is_back=batch.is_back(finding)) for finding in results.new])

@@ -109,7 +109,7 @@ class Repetition:
     def sightings(self) -> list[BugSighting]:
         """All anomalies of its runs. The case's own bug counts as known only if the case is open."""
         known_entry = self.case.as_known() if self.case.known else None
-        return [hit._replace(known=known_entry) for hit in self.hits] + self.others
+        return [hit.as_bug_of(known_entry) for hit in self.hits] + self.others
 
     @property
     def answer(self) -> CaseResult:

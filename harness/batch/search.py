@@ -54,7 +54,7 @@ def search_within(
 
     Raises:
         UsageError: time is not virtual on this backend, or the runs are not possible as configured.
-        ContractError: the failing seed gave a valid run when it was repeated.
+        ContractError: the failing seed gave a valid run, or lost its anomaly, when it was repeated.
     """
     if not (config.exact or is_simulated(config)):
         where = f"the backend {config.backend}" if config.backend else "real clusters"
@@ -69,9 +69,11 @@ def search_within(
     config, summary = worst
     observer.phase(f"seed {config.seed}: {summary.verdict}; repeating it for the report")
     result = session.run(config, store, Quiet(observer.warn))
-    if result.summary.verdict == "valid" and not result.summary.interrupted:
+    has_lost_anomaly = summary.anomalies and not result.summary.anomalies
+    if (result.summary.verdict == "valid" or has_lost_anomaly) and not result.summary.interrupted:
         why = summary.anomalies[0].summary if summary.anomalies else summary.error or "; ".join(summary.reasons)
-        what = f"seed {config.seed} gave a valid run when it was repeated, but its first run was not valid: {why}"
+        again = "a valid run" if result.summary.verdict == "valid" else "no anomaly"
+        what = f"seed {config.seed} gave {again} when it was repeated, but its first run was not valid: {why}"
         raise ContractError(what, UNREPEATABLE)
     if [anomaly.summary for anomaly in result.summary.anomalies] != [anomaly.summary for anomaly in summary.anomalies]:
         observer.warn(f"seed {config.seed} gave different anomalies when it was repeated: {UNREPEATABLE}")

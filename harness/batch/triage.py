@@ -61,7 +61,14 @@ def _all_new_findings(folder: Path) -> list[FoundBug]:
         return replace(new, store=moved(new.store), stores=(*map(moved, new.stores),), case=case)
 
     with _reading(folder):
-        return [*map(moved_bug, _night(folder).new)]
+        findings = [*map(moved_bug, _night(folder).new)]
+    return [identified for finding in findings for identified in _identified(finding)]
+
+
+def _identified(finding: FoundBug) -> list[FoundBug]:
+    """Return the bugs in the runs of a finding that has only a kind, because such a mark would excuse nothing."""
+    groups = [] if finding.bug else grouped(_sightings_of(finding, ()))
+    return [replace(finding, bug=group.bug) for group in groups] or [finding]
 
 
 def file_without_case(finding: FoundBug, folder: Path) -> Path | None:

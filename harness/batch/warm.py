@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 from typing import Final, NoReturn
@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError, problem_of
 from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.batch.children import processor_s
+from kingslayer.harness.batch.heartbeat import Beating, Heartbeat
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.subjects.cluster import session
@@ -37,7 +38,7 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
-_CODE: Final = f"import sys; sys.path[:] = sys.argv[3:]; from {__name__} import serve; serve(*map(int, sys.argv[1:3]))"
+_CODE: Final = f"import sys; sys.path[:] = sys.argv[4:]; from {__name__} import serve; serve(*map(int, sys.argv[1:4]))"
 CLOSE_S: Final = 30.0
 
 Machines = tuple[int, frozenset[str]]
@@ -67,7 +68,9 @@ class Warm:
         self.machines = machines
         self.of_riders: list[Outcome] = []
         self._connection, child_end = Pipe()
-        argv = [sys.executable, "-c", _CODE, str(child_end.fileno()), str(os.getpid()), *map(str, sys.path)]
+        self._heartbeat = Heartbeat()
+        descriptors = [child_end.fileno(), self._heartbeat.descriptor]
+        argv = [sys.executable, "-c", _CODE, *map(str, (*descriptors, os.getpid(), *sys.path))]
         # The child starts with SIGINT blocked, so that Ctrl-C during its imports prints no traceback.
         old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
         try:
@@ -76,7 +79,7 @@ class Warm:
                     argv,
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL if machines else None,
-                    pass_fds=[child_end.fileno()],
+                    pass_fds=descriptors,
                     start_new_session=True,
                 )
         finally:
@@ -110,19 +113,23 @@ class Warm:
         self.of_riders = outcomes[1:]
         return replace(outcomes[0], config=self._config)
 
+    def has_progressed(self) -> bool:
+        """Return whether the run has gone on by its plan since the last call."""
+        return self._heartbeat.has_beaten()
+
     def close(self) -> None:
         """Stop the process, after giving it time to remove its machines."""
-        with self.process:
+        with closing(self._heartbeat), self.process:
             self._connection.close()
             with suppress(subprocess.TimeoutExpired):
                 self.process.wait(CLOSE_S if self.machines else 0)  # simulated runs have no machines
             self.process.kill()
 
 
-def serve(descriptor: int, parent_pid: int) -> None:
+def serve(descriptor: int, heartbeat: int, parent_pid: int) -> None:
     """The main loop of the worker process: execute runs until the parent closes the connection."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
-    runs = _Runs()
+    runs = _Runs(heartbeat)
 
     def end(*_: object) -> NoReturn:
         for number in _SIGNALS:  # ignore further signals: a parent that dies sends one for each of its threads
@@ -153,10 +160,11 @@ def serve(descriptor: int, parent_pid: int) -> None:
 class _Runs:
     """The state that a worker process keeps between runs: a temporary store, and a reusable cluster."""
 
-    def __init__(self) -> None:
+    def __init__(self, heartbeat: int) -> None:
         self._scratch = Path(tempfile.gettempdir(), f"kingslayer-{secrets.token_hex(8)}")
         self.cluster: StandingCluster | None = None
         self.warnings: list[str] = []
+        self._observer = Beating(Quiet(self.warnings.append), heartbeat)
 
     def run(self, configs: Sequence[RunConfig], store: Path | None, parts: frozenset[str] | None) -> list[Outcome]:
         """Execute a run and its riders."""
@@ -181,7 +189,7 @@ class _Runs:
             return [session.run(config, folder, Quiet(), has_report=store is not None)]
 
         if self.cluster is None:
-            observer = Quiet(self.warnings.append)
+            observer = self._observer
             self.cluster = StandingCluster(session.Session.open(config, observer), config, folder, observer, parts)
         return self.cluster.run_together(configs) if riders else [self.cluster.run(config, erases=True)]
 

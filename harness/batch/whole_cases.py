@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HarnessError
+from kingslayer.harness.batch.results.results import FoundBug
 from kingslayer.harness.batch.shrink.failure import read_record, unshrunk
+from kingslayer.harness.batch.unshrunk import CASES
+from kingslayer.harness.batch.written_cases import WrittenCase, written_in
 from kingslayer.harness.findings import cases
+from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found, RegressionCase
+from kingslayer.harness.findings.rates import Rate, after_discovery
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.nemesis.schedule.write import table
+
+_FOUND: Final = "[found]"
 
 
 def is_case_of(case: RegressionCase, sighting: BugSighting) -> bool:
@@ -23,14 +40,63 @@ def is_case_of(case: RegressionCase, sighting: BugSighting) -> bool:
 def write_unshrunk(group: SightedBug, runs: int, to: Path, ticket: str = "") -> Path:
     """Write a case that repeats the whole run of a bug's example, and return its path. A ticket marks it known."""
     example = group.example
-    folder = Path(example.summary.store or "")
-    record = read_record(folder)
     hits = len(group.runs)
+    rate = Rate(hits, max(hits, runs))
+    return _write(Path(example.summary.store or ""), group.bug, example.anomaly.summary, rate, to, ticket)
 
-    found = Found(commit=record.commit)
-    if hits > 1:  # one hit tells nothing about a rate
-        found = Found(commit=record.commit, hits=hits, tries=max(hits, runs))
 
+def _write(folder: Path, bug: Bug, seen: str, rate: Rate, to: Path, ticket: str = "") -> Path:
+    record = read_record(folder)
     run = unshrunk(folder)
-    case = RegressionCase(cases.unused_path(to, record.name, group.bug), group.bug, run.config, found, ticket)
-    return cases.write_case(case, run.schedule(), [f"{record.name}: {group.bug}.", f"Seen: {example.anomaly.summary}"])
+    found = _with_rate(Found(commit=record.commit), rate)
+    case = RegressionCase(cases.unused_path(to, record.name, bug), bug, run.config, found, ticket)
+    return cases.write_case(case, run.schedule(), [f"{record.name}: {bug}.", f"Seen: {seen}"])
+
+
+def _with_rate(found: Found, rate: Rate) -> Found:
+    hits, tries = after_discovery(rate)
+    return replace(found, hits=hits, tries=tries)
+
+
+class WholeCases:
+    """Keeps a case in the folder of a batch for each new bug on its page, with the rate that the page shows."""
+
+    def __init__(self, folder: Path, log: Callable[[str], None]) -> None:
+        self._folder = folder
+        self._log = log
+        self._own: dict[str, Bug] = {}  # by its file, the bug of each case that this process has written
+
+    def update(self, findings: Sequence[FoundBug]) -> None:
+        """Write the cases that are missing, and the present rate into the others. A shrunk case stays as it is."""
+        written = [replace(case, bug=self._own.get(case.file, case.bug)) for case in written_in(self._folder)]
+        in_use = set()
+        for finding in findings:
+            assert finding.bug
+            rate = Rate(finding.hits, finding.runs)
+            case = next((case for case in written if case.is_of(finding.bug, finding.stores)), None)
+            # The run's folder may be gone, and a full disk must not end the search.
+            with suppress(HarnessError, OSError):
+                if case:
+                    in_use.add(case.file)
+                    _update_rate(case, rate)
+                else:
+                    path = _write(Path(finding.store), finding.bug, finding.example, rate, self._folder / CASES)
+                    self._own[str(path)] = finding.bug
+                    self._log(f"new bug: {finding.bug}; its case is {os.path.relpath(path)}")
+
+        # Further runs can show that two bugs are one. The page then has one row, so one case remains.
+        for case in written:
+            is_superseded = case.file in self._own and case.file not in in_use and not case.found.shrunk
+            if is_superseded:
+                with suppress(OSError):
+                    os.unlink(case.file)
+                    self._log(f"{case.bug} is part of another bug, so its case is removed")
+
+
+def _update_rate(case: WrittenCase, rate: Rate) -> None:
+    found = _with_rate(case.found, rate)
+    if case.found.shrunk or found == case.found:
+        return
+    path = Path(case.file)
+    old, new = (table(_FOUND, msgspec.to_builtins(values)) for values in (case.found, found))
+    RunFolder(path.parent).write(path.name, path.read_text(encoding="utf-8").replace(old, new))

@@ -159,6 +159,9 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
         has_asked = True
         details = filter(None, (finding.example, finding.resemblance, f"{finding.store}/report.html"))
         say("\n" + "\n  ".join(map(one_line, (finding.line(), *details))))
+        if finding.is_unconditional:
+            say("It cannot be marked, because its runs are gone. Repeat the night, and triage that.")
+            continue
         if not (yes or click.confirm("Is it known from now on?")):
             continue
 

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 @options.STORE
 @options.AS_JSON
 @click.option("--adapt", hidden=True, help="For the runs of a batch: the keys whose given values may still adapt.")
+@click.option("--heartbeat", hidden=True, type=int, help="For the runs of a batch: the pipe that is told of progress.")
 @click.option("--own-crash", hidden=True, help="For the runs of a case: the cause of the crash at which faults end.")
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
@@ -73,6 +74,7 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.batch import search
+    from kingslayer.harness.batch.heartbeat import Beating
     from kingslayer.harness.subjects.cluster import session
 
     gc.freeze()
@@ -92,7 +94,8 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
         chosen = replace(chosen, own_crash=flags["own_crash"])
 
     if seeds is None:
-        return _concluded(session.run(chosen, store, console), as_json=as_json)
+        observer = console if flags["heartbeat"] is None else Beating(console, flags["heartbeat"])
+        return _concluded(session.run(chosen, store, observer), as_json=as_json)
     result, tried = search.search_within(chosen, seeds, seconds or math.inf, store, console)
     if result is None:
         say(f'{{"verdict": "valid", "seed": {chosen.seed}, "seeds": {tried}}}' if as_json else "All runs are valid.")
@@ -198,8 +201,8 @@ def campaign(
     Each combination of a SYSTEM, a workload and a choice of faults is one row of the results. If the campaign is
     interrupted, the same command resumes it.
 
-    In place of systems, you can give a FILE.toml that lists the combinations. Such a "night" fails only for new
-    findings. See `kingslayer docs hunts`.
+    In place of systems, you can give a FILE.toml that lists the combinations. Such a "night" tolerates a few runs
+    that could not be judged. Known bugs fail neither form. See `kingslayer docs hunts`.
     """
     import msgspec
 
@@ -238,7 +241,7 @@ def campaign(
                 say(f"grid: {formats.write_campaign_page(store, results, outcomes)}", err=True)
         except HarnessError as error:  # the verdicts stand
             output.warn(f"the page of results was not written: {error}")
-        for line in formats.case_lines(results):
+        for line in (*formats.new_lines(results), *formats.case_lines(results)):
             say(line, err=True)
 
     plan.report = report

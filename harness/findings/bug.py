@@ -163,13 +163,12 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
         )
 
     def explains(self, anomaly: AnomalyTraits) -> bool:
-        """Return whether an anomaly meets all conditions. If the bug is known, that excuses the anomaly."""
+        """Return whether an anomaly meets all conditions. A mark of the bug may still be too wide to excuse it."""
         if self.published:
             return anomaly.published == self.published
         if not self.under and anomaly.durability in self.promises:
             anomaly = anomaly._replace(kind=LOST_STATE, promise=anomaly.durability)
-        if self.cause and anomaly.last_crash.cause:
-            anomaly = anomaly._replace(crash=anomaly.last_crash)
+        anomaly = anomaly._replace(crash=self._crash_of(anomaly))
         if not (self._may_break_promise_of(anomaly) and self._has_kind_of(anomaly)):
             return False
 
@@ -182,15 +181,28 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
             and earlier_words(seen).issuperset(self.faults)
         )
 
+    def is_too_wide_for(self, anomaly: AnomalyTraits) -> bool:
+        """Return whether the anomaly is a crash, and this bug lacks what tells that crash from another one."""
+        crash = self._crash_of(anomaly)
+        if self.published or self.last_lines or not crash.cause:
+            return False
+        if not self.cause:
+            return True
+        if self.trace or self.position:
+            return False
+
+        has_spot = bool(crash.trace or crash.position or crash.last_lines)
+        lacks_place = bool(anomaly.place) and not self.place
+        return has_spot or lacks_place
+
+    def _crash_of(self, anomaly: AnomalyTraits) -> Crash:
+        """Return the crash that this bug is compared with. A crash also covers a restart that it has prevented."""
+        return anomaly.last_crash if self.cause and anomaly.last_crash.cause else anomaly.crash
+
     @property
     def is_limited_to_kinds(self) -> bool:
         """Whether its kinds are a condition, and not only its name."""
         return bool(self.kinds) and not self.any_kind
-
-    @property
-    def covers_whole_incident(self) -> bool:
-        """Whether its mark also excuses each anomaly whose proof shares an operation with one of its own."""
-        return False
 
     def _may_break_promise_of(self, anomaly: AnomalyTraits) -> bool:
         if not self.promises or anomaly.promise in self.promises:

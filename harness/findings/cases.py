@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import textwrap
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import chdir, contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -20,7 +20,6 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.compat.format_version import FORMAT
-from kingslayer.compat.harness.marks import upgraded_bug
 from kingslayer.compat.marks_0_9 import upgraded_cause, upgraded_faults
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.case_mistakes import check_keys, check_names, line_number, located
@@ -141,13 +140,13 @@ def open_cases(folders: Iterable[Path]) -> list[Known]:
     return [case.as_known() for case in map(read_case, case_files(folders)) if case.known]
 
 
-def known_bugs(known_file: Path, warn: Callable[[str], None], *folders: Path) -> list[Known]:
+def known_bugs(known_file: Path, *folders: Path) -> list[Known]:
     """Return the entries of a known.toml, and the open cases beside it, of the current folder, and in `folders`.
 
     Raises:
         HarnessError: a file is malformed.
     """
-    return [*open_cases([FOLDER, known_file.parent / FOLDER, *folders]), *read_known(known_file, warn)]
+    return [*open_cases([FOLDER, known_file.parent / FOLDER, *folders]), *read_known(known_file)]
 
 
 def read_case(path: Path, near: Path | None = None) -> RegressionCase:
@@ -167,7 +166,7 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
     with _own_faults(near or path.parent, file):
         check_names(path, file.bug)
     faults = upgraded_faults(file.bug.faults, file.fault)
-    file.bug = upgraded_bug(replace(file.bug, faults=faults, cause=upgraded_cause(file.bug.cause, file.bug.trace)))
+    file.bug = replace(file.bug, faults=faults, cause=upgraded_cause(file.bug.cause, file.bug.trace))
     if file.known:
         _require_promises(f"{path}:{known_line(path)}", file.bug)
     if file.script is None and not file.run:
@@ -286,9 +285,14 @@ def _config_of(run: dict[str, Any]) -> RunConfig:
     return msgspec.convert(fields, RunConfig)
 
 
+def slug(text: str) -> str:
+    """Return a text as the name of a case's file has it."""
+    return "-".join(re.findall("[a-z0-9]+", text.lower()))[:NAME_CHARS_MAX].strip("-")
+
+
 def unused_path(folder: Path, run_name: str, bug: Bug) -> Path:
     """Return the path for a new case, such as regressions/etcd-3-5-1-watch-missed-change-after-kill.case.toml."""
-    stem = "-".join(re.findall("[a-z0-9]+", f"{run_name} {bug}".lower()))[:NAME_CHARS_MAX].strip("-") or "bug"
+    stem = slug(f"{run_name} {bug}") or "bug"
     paths = (folder / (f"{stem}-{number}{SUFFIX}" if number > 1 else stem + SUFFIX) for number in count(1))
     return next(path for path in paths if not os.path.lexists(path))
 

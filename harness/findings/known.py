@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from msgspec.structs import force_setattr, replace
+from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.compat.format_version import FORMAT
-from kingslayer.compat.harness.marks import upgraded_bug, was_lost_state
-from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug
+from kingslayer.harness.findings.bug import AnomalyTraits, Bug
+from kingslayer.harness.findings.case_mistakes import check_keys
 from kingslayer.harness.findings.signatures import Signature
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
@@ -31,6 +31,7 @@ ANY_VERSION: Final = "*"
 SHARED_BYTES_MAX: Final = 30_000
 """Windows allows 32,767 characters in an environment variable."""
 _OF_SIGNATURE: Final = ("place", "logged", "after", "workloads", "options")
+_KEYS: Final = ("system", "version", "kind", "note", "replay", "bug", *_OF_SIGNATURE)
 _HINT: Final = "`kingslayer docs fix` describes the file"
 
 
@@ -57,18 +58,18 @@ class Known(msgspec.Struct, frozen=True):
     bug: Bug | None = None
     source: str = ""
 
-    def __post_init__(self) -> None:
-        if self.bug:
-            force_setattr(self, "bug", upgraded_bug(self.bug))
-
     @property
     def signature(self) -> Signature:
         """The conditions besides the bug or the kind."""
-        return Signature(**{name: getattr(self, name) for name in _OF_SIGNATURE})
+        conditions = {name: getattr(self, name) for name in _OF_SIGNATURE}
+        # `triage` repeats the bug's place. The bug compares it, and also knows the end after an alarm, which has none.
+        if self.bug and self.bug.place == self.place:
+            conditions["place"] = ""
+        return Signature(**conditions)
 
     @property
     def is_unconditional(self) -> bool:
-        """Whether it excuses every anomaly of its kind."""
+        """Whether it names only a kind, and so fits each bug with that symptom."""
         return self.bug is None and self.signature == Signature()
 
     @property
@@ -81,13 +82,17 @@ class Known(msgspec.Struct, frozen=True):
         """Return whether a run tests this system in this version."""
         return is_same_system(self.system, config.system) and self.version in (config.version, ANY_VERSION)
 
-    def excuses(self, traits: AnomalyTraits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
-        """Return whether an anomaly of this system meets all conditions."""
-        if self.bug:
-            is_same = self.bug.explains(traits)
-        else:
-            is_same = anomaly.kind == self.kind or (self.kind == LOST_STATE and was_lost_state(traits))
+    def fits(self, traits: AnomalyTraits, anomaly: Anomaly, config: RunConfig, history: History) -> bool:
+        """Return whether an anomaly of this system meets all conditions. It is excused unless the mark is too wide."""
+        is_same = self.bug.explains(traits) if self.bug else anomaly.kind == self.kind
         return is_same and self.signature.fit(anomaly, config, history)
+
+    def is_too_wide_for(self, traits: AnomalyTraits) -> bool:
+        """Return whether this mark cannot tell its own bug from a new one with this anomaly."""
+        if self.is_unconditional:
+            return True
+        quotes_log = not re.search(self.logged, "")  # a pattern that matches the empty string matches any line
+        return not quotes_log and (self.bug or Bug()).is_too_wide_for(traits)
 
 
 class _File(msgspec.Struct, forbid_unknown_fields=True):
@@ -105,7 +110,9 @@ def shared_with_runs(known: Sequence[Known]) -> Iterator[None]:
     conditions = [replace(entry, note="", replay="", source="") for entry in known]
     encoded = msgspec.json.encode(conditions)
     if len(encoded) > SHARED_BYTES_MAX:  # any anomaly may then be known, which only costs time
-        encoded = msgspec.json.encode([Known("", ANY_VERSION, bug=Bug())])
+        any_anomaly = Known("", ANY_VERSION, bug=Bug())
+        any_crash = replace(any_anomaly, logged=".")
+        encoded = msgspec.json.encode([any_anomaly, any_crash])
 
     before = os.environ.get(KNOWN_BUGS)
     os.environ[KNOWN_BUGS] = os.fsdecode(encoded)
@@ -128,41 +135,30 @@ def shared_with(config: RunConfig) -> list[Known] | None:
     return [replace(entry, system=config.system) for entry in entries]
 
 
-def read_known(path: Path, warn: Callable[[str], None] = lambda text: None) -> list[Known]:
+def read_known(path: Path) -> list[Known]:
     """Return the entries of a known.toml; none if it does not exist.
 
-    Args:
-        warn: receives warnings about unknown keys, and about entries without conditions.
-
     Raises:
-        UsageError: the file is malformed.
+        UsageError: the file is malformed, or has an unknown key.
         HistoryError: it has the format of a later release.
     """
     if not path.exists():
         return []
     entries = read_toml(path, _File, _HINT).finding
-    keys = {key for entry in read_toml(path, dict[str, Any]).get("finding", ()) for key in entry}
-    if unknown := sorted(keys - {*Known.__struct_fields__}):
-        warn(
-            f"{path}: these keys are ignored, because they are misspelt or need a newer kingslayer: "
-            f"{cut(', '.join(unknown))}"
-        )
+    for finding in read_toml(path, dict[str, Any]).get("finding", ()):
+        check_keys(path, finding, _KEYS)
 
     for number, entry in enumerate(entries, 1):
-        where = f"{path}: [[finding]] {number}"
-        _check(entry, where)
-        if entry.is_unconditional:
-            warn(
-                f'{where} has no conditions, so it hides every "{cut(entry.kind)}" of {cut(entry.system)}, also that '
-                "of a new bug. Remove it, and let `kingslayer triage` mark the one bug when it next appears"
-            )
+        _check(entry, f"{path}: [[finding]] {number}")
     return [replace(entry, source=path.name) for entry in entries]
 
 
 def _check(entry: Known, where: str) -> None:
-    """Raise UsageError if an entry has neither a kind nor a bug, or has an invalid regular expression."""
+    """Raise UsageError if an entry does not say what it excuses, or has an invalid regular expression."""
     if not (entry.kind or entry.bug):
         raise UsageError(f"{where}: the key `kind` is missing", _HINT)
+    if entry.bug and not (entry.bug.promises or entry.bug.is_limited_to_kinds or entry.bug.published):
+        raise UsageError(f"{where}: its `bug` would excuse every promise", "name what the bug breaks in `promises`")
     for pattern in (entry.logged, *entry.after, *entry.options.values()):
         try:
             re.compile(pattern)

@@ -9,6 +9,8 @@ ODDS: Final = 9
 """The likelihood ratio at which `decide` has enough evidence to accept or reject a shrunk test case."""
 WORSE: Final = 3.5
 """`decide` weighs two hypotheses: the reproduction rate is as required, or it is this many times lower."""
+SINGLE_HIT_TRIES_MIN: Final = 10
+"""A single hit gives a rate only among this many tries. A replay then needs about 100 clean runs to rule out luck."""
 
 
 class Rate(NamedTuple):
@@ -36,6 +38,15 @@ class Rate(NamedTuple):
         """
         misses = self.tries - self.hits
         return math.prod((misses + 1 + done) / (self.tries + 2 + done) for done in range(clean_tries))
+
+
+def after_discovery(rate: Rate) -> Rate:
+    """Return what the runs that have found a bug say about its rate; no tries if they say nothing.
+
+    Every bug that is found has one hit, however rare it is. So one hit in a few runs would make it seem frequent.
+    """
+    is_telling = rate.hits > 1 or rate.tries >= SINGLE_HIT_TRIES_MIN
+    return rate if is_telling else Rate()
 
 
 def decide(rate: Rate, wanted: float, *, is_last: bool = False) -> bool | None:

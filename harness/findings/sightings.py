@@ -45,6 +45,7 @@ class BugSighting(NamedTuple):
         number: its position in the run's report, from 1.
         known: the known bug that excuses it.
         follows_crash: its node had crashed before, which may be its cause.
+        too_wide: a mark that fits it, but cannot tell it from a new bug, and so does not excuse it.
     """
 
     config: RunConfig
@@ -53,6 +54,7 @@ class BugSighting(NamedTuple):
     traits: AnomalyTraits
     known: Known | None = None
     follows_crash: bool = False
+    too_wide: Known | None = None
 
     @property
     def anomaly(self) -> Anomaly:
@@ -68,6 +70,22 @@ class BugSighting(NamedTuple):
     def run(self) -> tuple[str, int]:
         """A key that identifies the run."""
         return self.summary.store or self.config.command(), self.config.seed
+
+    @property
+    def why_unexcused(self) -> str:
+        """A sentence about the mark that is too wide for it; empty if it is known, or there is no such mark."""
+        if self.known or not self.too_wide:
+            return ""
+        return (
+            f"The mark in {self.too_wide.source} is too wide to tell its bug from a new one, so it excuses nothing. "
+            "Let `kingslayer triage` write a narrow mark, and then remove the wide one."
+        )
+
+    def as_bug_of(self, open_case: Known | None) -> BugSighting:
+        """Return the sighting as one of the bug of a case. No mark excuses the bug of a closed case."""
+        if open_case and open_case.is_too_wide_for(self.traits):
+            return self._replace(too_wide=open_case)
+        return self._replace(known=open_case)
 
     def shows(self, bug: Bug) -> bool:
         """Return whether the anomaly reproduces a case's `bug`, rather than a known bug with a script of its own."""
@@ -170,14 +188,16 @@ def sightings_in(
             withdrawal="" if summary.withdrawn is UNSET else _withdrawal(Charge(promise, anomaly, contract)),
         )
         suspects = _suspects(config, neighbours)
-        excuses = (entry for entry in entries for run in suspects if entry.excuses(traits, anomaly, run, history))
-        excuse = None if about(anomaly.kind).is_of_test else next(excuses, None)
+        marks = () if about(anomaly.kind).is_of_test else entries
+        fitting = [entry for entry in marks if any(entry.fits(traits, anomaly, run, history) for run in suspects)]
+        excuse = next((entry for entry in fitting if not entry.is_too_wide_for(traits)), None)
+        too_wide = next((entry for entry in fitting if entry.is_too_wide_for(traits)), None)
         if excuse is None and with_published and published_bug and published_bug.is_in(tested_config):
             excuse = Known(
                 system=config.system, version=config.version, note=published_bug.note, source=published.SOURCE
             )
-        sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes))
-    return [_as_aftermath(sighting, sightings) for sighting in sightings]
+        sightings.append(BugSighting(config, summary, number, traits, excuse, number - 1 in after_crashes, too_wide))
+    return sightings
 
 
 def _suspects(config: RunConfig, neighbours: Sequence[str]) -> list[RunConfig]:
@@ -203,24 +223,10 @@ def _durability(anomaly: Anomaly, run: PromiseRun) -> str:
     return cluster.POWER.name if POWER in run.faults else cluster.CRASH.name
 
 
-def _as_aftermath(sighting: BugSighting, of_run: Sequence[BugSighting]) -> BugSighting:
-    """Let a mark that covers a whole incident excuse an anomaly whose proof shares an operation with its own."""
-    if sighting.known or sighting.anomaly.key is None:
-        return sighting
-
-    witness = set(sighting.anomaly.witness)
-    for other in of_run:
-        bug = other.known.bug if other.known else None
-        is_same_incident = other.anomaly.key == sighting.anomaly.key and not witness.isdisjoint(other.anomaly.witness)
-        if is_same_incident and bug and bug.covers_whole_incident:
-            return sighting._replace(known=other.known)
-    return sighting
-
-
-def _width(entry: Known) -> tuple[bool, bool, bool]:
+def _width(entry: Known) -> tuple[bool, bool]:
     """Return a sort key that puts known bugs with narrow conditions first."""
     bug = entry.bug or Bug()
-    return entry.is_unconditional, not (bug.requests or bug.life_cycle), not bug.trigger
+    return not (bug.requests or bug.life_cycle), not bug.trigger
 
 
 def grouped(sightings: Sequence[BugSighting]) -> list[SightedBug]:

@@ -22,7 +22,8 @@ import pytest
 
 from kingslayer.border import ByName
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.options import NEEDED
+from kingslayer.harness.plugin.anomalies_first import AnomaliesFirst
+from kingslayer.harness.plugin.options import EXPECT_ANOMALY, NEEDED
 from kingslayer.harness.plugin.own_faults import faults_supplied
 
 if TYPE_CHECKING:
@@ -91,6 +92,10 @@ def pytest_configure(config: pytest.Config) -> None:
     of_session = ExitStack()
     of_session.enter_context(faults_supplied(config))
     config.add_cleanup(of_session.close)
+    config.pluginmanager.register(AnomaliesFirst())
+    config.addinivalue_line(
+        "markers", f"{EXPECT_ANOMALY}(kind, cause=..., reason=...): this anomaly of kingslayer does not fail the test"
+    )
 
     runs_no_tests = config.option.help or config.option.version
     if runs_no_tests or not options.value(config, "--cluster"):
@@ -212,7 +217,7 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add a test's failure to its runs, and let pytest's short summary begin with the kind of an anomaly."""
     report = yield
-    if report.failed and call.when == "call" and call.excinfo and options.REPEATED_BY in item.stash:
+    if call.excinfo and options.REPEATED_BY in item.stash:
         from kingslayer.harness.plugin.late_failures import add_to_runs
 
         add_to_runs(item, report, call.excinfo.value, item.stash[options.REPEATED_BY])

@@ -4,27 +4,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, FaultError, Inconclusive, UsageError
 from kingslayer.clusters.backends.choice import SIMULATED, backend_name
-from kingslayer.harness.plugin.late_failures import is_failed_assertion
+from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip
 from kingslayer.harness.plugin.log import PytestLog
+from kingslayer.harness.plugin.options import REPEATED_BY
 from kingslayer.harness.plugin.runs import KnownAnomaly, RunWorkload, refuse_cluster_options
-from kingslayer.harness.plugin.text import describe, near
-from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.own_checks import Check, read_checks
-from kingslayer.harness.run.store import REPORT
 from kingslayer.harness.signals.interrupt import require_plain_caller
 from kingslayer.harness.subjects.cluster.configure import read_options, with_options
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.subjects.cluster.experiment.api import Experiment, RunEnded
-from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun
+from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.harness.subjects.cluster.registry import find_workload, split_system
 from kingslayer.harness.subjects.cluster.session import Session, default_workload
 from kingslayer.harness.subjects.cluster.standing import StandingCluster
@@ -75,7 +73,7 @@ class RunExperiment(RunWorkload):
         config = self._config_of(read_options(given | named, any_time=True), system)
         self._runs += 1
         block = _Block(self._running(config, read_checks(checks), has_load=load))
-        self._item.addfinalizer(block.require_entered)
+        self._item.addfinalizer(block.finish)
         return block
 
     @contextmanager
@@ -83,15 +81,20 @@ class RunExperiment(RunWorkload):
         __tracebackhide__ = True
         self._start_s = time.monotonic()
         self._checks = checks
+        self._item.stash[REPEATED_BY] = self._repeated_by()
         with ExitStack() as stack:
+            stack.enter_context(self._marks_shared(config))
             directed = self._directed(config, stack)
             error: BaseException | None = None
             if directed.start():
+                open_runs = self._item.stash.setdefault(OPEN_RUNS, [])
+                open_runs.append(directed)
                 try:
                     with directed.block(has_load=has_load) as experiment:
                         yield experiment
                 except BaseException as raised:
                     error = raised
+                open_runs.remove(directed)
             self._conclude(config, directed, error)
 
     def _config_of(self, values: Mapping[str, Any], system: str | None) -> RunConfig:
@@ -130,40 +133,52 @@ class RunExperiment(RunWorkload):
         else:
             assert cluster is not None, "without a cluster, the plugin skips the test"
             stack.callback(cluster.restore_size)
-        return cluster.direct(config, self._test(), is_failed_assertion)
+        return cluster.direct(config, self._test(), ending_of)
 
     def _conclude(self, config: RunConfig, directed: DirectedRun, error: BaseException | None) -> None:
-        """Judge the run, and raise what the test is to show."""
+        """Judge the run, and raise what the test is to show. An anomaly outranks the block's own exception."""
         __tracebackhide__ = True
-        is_of_run = isinstance(error, RunEnded | FaultError)
-        if error is not None and not (is_of_run or is_failed_assertion(error)):
-            self._attach_stopped(config, directed, error)
-            raise error
-
+        self._has_test_failed = directed.has_test_failed
+        own_error = None if isinstance(error, RunEnded | FaultError) else error
         try:
             self._run(config, lambda _: directed.judge(), config.replay)
         except (AnomalyFound, Inconclusive) as verdict:
-            if error is None or is_of_run or isinstance(verdict, KnownAnomaly):
-                raise verdict from None
-            # The first line is the kind of the anomaly, for pytest's summary. That shows the assertion here.
-            error.add_note("\n" + str(verdict).partition("\n")[2])
+            self._raise_worse(verdict, own_error)
+        except (Exception, pytest.skip.Exception, pytest.fail.Exception) as failure:
+            if own_error is None or is_skip(own_error):
+                raise
+            raise own_error from failure
         if error is not None:
             raise error
 
-    def _attach_stopped(self, config: RunConfig, directed: DirectedRun, error: BaseException) -> None:
-        """End a run whose test has raised an exception of its own. That exception stays the outcome of the test."""
-        result: Result | None = None
-        with suppress(Exception):
-            result = directed.judge()
-        is_timeout = isinstance(error, pytest.fail.Exception) and not isinstance(error, pytest.xfail.Exception)
-        if not (isinstance(error, Exception) or is_timeout):  # Ctrl-C or a skip
+    def _raise_worse(self, verdict: AnomalyFound | Inconclusive, error: BaseException | None) -> None:
+        """Raise the verdict on a run that is not valid, or the exception of its block."""
+        __tracebackhide__ = True
+        is_known = isinstance(verdict, KnownAnomaly)
+        is_new_anomaly = isinstance(verdict, AnomalyFound) and not (is_known or verdict.is_of_test)
+        if error is None:
+            # pytest has already reported the failure of a subtest, or of a test that has the block in a fixture.
+            if is_new_anomaly or not self._has_test_failed:
+                raise verdict from None
             return
 
-        run = describe(self._test(), config, self._seconds(self._start_s), result, error)
-        self._item.user_properties += run._replace(store=str(directed.folder)).as_pairs()
-        if result and result.summary.anomalies:
-            error.add_note(f"the run had found an anomaly by then: {result.summary.anomalies[0].kind}")
-        error.add_note(f"report: {near(directed.folder / REPORT)}")
+        if ending_of(error) is Ending.STOPPED:
+            self._raise_stop(verdict, error, is_new_anomaly=is_new_anomaly)
+        if is_new_anomaly or (is_skip(error) and isinstance(verdict, AnomalyFound)):
+            raise verdict from error
+        # The first line is the kind of the anomaly, for pytest's summary. That shows the test's exception here.
+        error.add_note("\n" + str(verdict).partition("\n")[2])
+        raise error
+
+    def _raise_stop(self, verdict: BaseException, error: BaseException, *, is_new_anomaly: bool) -> NoReturn:
+        """Raise a timeout, Ctrl-C or `pytest.exit` again, so that a test that expects AnomalyFound does not go on."""
+        __tracebackhide__ = True
+        if not is_new_anomaly:
+            raise error
+        # pytest reports no test that has ended the session. So the test fails, and then the session stops.
+        if isinstance(error, pytest.exit.Exception | KeyboardInterrupt):
+            self._stop_session(str(error) or "it was interrupted")
+        raise pytest.fail.Exception(f"{verdict}\n{error}", pytrace=False) from verdict
 
 
 class _Block:
@@ -172,26 +187,36 @@ class _Block:
     def __init__(self, inner: AbstractContextManager[Experiment]) -> None:
         self._inner = inner
         self._is_entered = False
+        self._is_open = False
 
-    def require_entered(self) -> None:
-        """Raise UsageError if the test has only called the fixture, as it would call `run_workload`."""
+    def finish(self) -> None:
+        """End a block that the test has left open.
+
+        Raises:
+            UsageError: the test has only called the fixture, as it would call `run_workload`.
+        """
         __tracebackhide__ = True
         if not self._is_entered:
             raise UsageError("the experiment has never run", "write `with experiment(...) as run:`")
+        if self._is_open:
+            self.__exit__(None, None, None)
 
     def __enter__(self) -> Experiment:
         __tracebackhide__ = True
         self._is_entered = True
         try:
-            return self._inner.__enter__()
+            experiment = self._inner.__enter__()
         except (UsageError, AnomalyFound, Inconclusive) as error:
             raise error.with_traceback(None) from None
+        self._is_open = True
+        return experiment
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
         __tracebackhide__ = True
+        self._is_open = False
         try:
             return self._inner.__exit__(kind, error, trace)
         except (AnomalyFound, Inconclusive) as verdict:
-            raise verdict.with_traceback(None) from None
+            raise verdict.with_traceback(None) from verdict.__cause__

@@ -1,10 +1,12 @@
-"""Adds the failure of a test to its valid runs, so that none of them is shown as valid beside the failed test."""
+"""Adds the failure of a test to its runs, so that none of them is shown as valid beside the failed test."""
 
 from __future__ import annotations
 
+import unittest
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import pytest
 
@@ -13,7 +15,12 @@ from kingslayer.harness.plugin.text import RunProperties, runs_of, with_verdict,
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.own_checks import amended, first_lines
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.options.config import OwnCheck, OwnFinding
+from kingslayer.text.printable import visible
+
+OPEN_RUNS: Final[pytest.StashKey[list[DirectedRun]]] = pytest.StashKey()
+"""The experiments whose blocks a test is in. A block does not see the failure of a subtest, or a fixture's `yield`."""
 
 
 def is_failed_assertion(error: BaseException) -> bool:
@@ -23,14 +30,34 @@ def is_failed_assertion(error: BaseException) -> bool:
     return isinstance(error, AssertionError)
 
 
+def is_skip(error: BaseException) -> bool:
+    """Return whether a test has ended itself without a failure, by `pytest.skip` or `pytest.xfail`."""
+    return isinstance(error, pytest.skip.Exception | pytest.xfail.Exception | unittest.SkipTest)
+
+
+def ending_of(error: BaseException) -> Ending:
+    """Return what an exception of a test means for its experiment."""
+    if is_skip(error):
+        return Ending.SKIPPED
+    if is_failed_assertion(error):
+        return Ending.ASSERTION_FAILED
+    is_urgent = isinstance(error, pytest.exit.Exception) or not isinstance(error, Exception)  # Ctrl-C, or a timeout
+    return Ending.STOPPED if is_urgent else Ending.RAISED
+
+
 def add_to_runs(item: pytest.Item, report: pytest.TestReport, error: BaseException, repeated_by: str) -> None:
-    """Let a test's last runs say how it has failed, unless the verdict of a run is that failure."""
-    if isinstance(error, AnomalyFound | Inconclusive):
+    """Let a test's open run, or else its last runs, say how it has failed, unless a run's verdict is that failure."""
+    if isinstance(error, AnomalyFound | Inconclusive) or is_skip(error):
         return
+    if open_runs := item.stash.get(OPEN_RUNS, []):
+        for directed in open_runs:
+            directed.note(error)
+        return
+
     if is_failed_assertion(error):
         failure = OwnCheck("", (OwnFinding(first_lines(error)),))
     else:
-        failure = OwnCheck("", error=f"after this run, the test raised {describe(error)}")
+        failure = OwnCheck("", error=visible(f"after this run, the test raised {describe(error)}"))
 
     runs = runs_of(item.user_properties)
     first = _first_of_last_valid(runs)

@@ -20,7 +20,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.plugin.github import inert
-from kingslayer.harness.plugin.items import is_shipped
+from kingslayer.harness.plugin.items import FORECAST_S, is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT, RunFolder
@@ -63,6 +63,7 @@ class LiveProgress:
         fixed_ttls_s = [features.ttl_s or 0.0 for features in info_of(system).features.values()]
         self._lease_s = max((ttl_s for ttl_s in fixed_ttls_s if ttl_s <= AWAITED_S), default=0.0)
         self.until_s: float | None = None
+        self._stash = config.stash
         self._stderr = os.dup(2)
         config.add_cleanup(lambda: os.close(self._stderr))
         self._is_xdist_worker = hasattr(config, "workerinput")
@@ -159,11 +160,14 @@ class LiveProgress:
         unfinished = max(unfinished, len(running))
         waiting = unfinished - len(running)
         left_s = time_left_s(usual_s, ages_s, waiting)
+        if forecast_s := self._stash.get(FORECAST_S, 0.0):  # the runs that have ended say little about the long ones
+            spent_s = sum(set(self._durations_s.values())) + sum(ages_s)
+            left_s = max((forecast_s - spent_s) / len(ages_s), time_left_s(usual_s, ages_s, 0))
         if self.until_s is not None:  # further seeds fill the budget
             left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
 
         left = f"about {_rough_duration(left_s)} left"
-        if not self._durations_s and self.until_s is None:
+        if not (self._durations_s or forecast_s) and self.until_s is None:
             # An estimate from the age alone would grow for as long as the first run lasts.
             is_overdue = max(ages_s) > USUAL_RUN_S + LEASES_PER_RUN * self._lease_s
             left = "no estimate until a run has ended" if is_overdue else f"{left} (a guess until a run has ended)"

@@ -182,7 +182,12 @@ class Nightly:
         self._is_interrupted = not getattr(self._config.option, "stepwise", False)
 
     def pytest_sessionfinish(self, exitstatus: int) -> None:
-        """Leave the journal open if pytest could not run the tests, because their earlier failures are unreported."""
+        """Give the cases their final rates. Leave the journal open if pytest could not run the tests.
+
+        Their earlier failures would otherwise stay unreported.
+        """
+        if batch := self._config.stash.get(BATCH, None):
+            batch.write_cases()
         if exitstatus in (pytest.ExitCode.INTERNAL_ERROR, pytest.ExitCode.USAGE_ERROR):
             self._is_interrupted = True
 

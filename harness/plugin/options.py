@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import logging
 import os
 from collections.abc import Iterable
 from itertools import chain
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
     from kingslayer.harness.findings.known import Known
 
 NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
+EXPECT_ANOMALY: Final = "expect_anomaly"
 REPEATED_BY: Final = pytest.StashKey[str]()
 """Marks a user's test that has runs, with the command that repeats it."""
 SESSION_CONFIG: Final[pytest.StashKey[RunConfig]] = pytest.StashKey()
@@ -166,7 +166,7 @@ def known(config: pytest.Config) -> list[Known]:
         raise UsageError(
             f"--cluster-known: {base / named} is not a file", "`kingslayer triage --known FILE` writes one"
         )
-    return known_bugs(base / (named or "known.toml"), logging.getLogger(__name__).warning, *case_folders(config))
+    return known_bugs(base / (named or "known.toml"), *case_folders(config))
 
 
 def case_folders(config: pytest.Config) -> list[Path]:

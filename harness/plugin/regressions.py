@@ -113,10 +113,7 @@ class CaseTest(pytest.Item):
         repetition = regressions.finished(self)
         store_tickets(repetition.sightings)
 
-        # `hits` are sightings of the case's own bug, and `others` are sightings of any other bug.
-        unexcused = [sighting for sighting in repetition.others if not sighting.known]
-        if not self.case.known:
-            unexcused = repetition.hits + unexcused
+        unexcused = [sighting for sighting in repetition.sightings if not sighting.known]
         self._report(repetition, unexcused)
 
         if unexcused:
@@ -150,8 +147,9 @@ class CaseTest(pytest.Item):
         """Return the verdict on this one anomaly, and say whether it is the case's bug or another."""
         result = result_of(Outcome(sighting.config, replace(sighting.summary, anomalies=(sighting.anomaly,))))
         what = "This is another bug than that of the case."
-        if sighting in repetition.hits:
+        if sighting not in repetition.others:
             what = f"The bug of this case is back: {repetition.counts()}."
+        what = sighting.why_unexcused or what
         replay_case = command_line(["kingslayer", "replay", near(self.path)])
         return f"{verdict_text(result, '', next_command=replay_case)}\n{what}"
 

@@ -15,22 +15,37 @@ from kingslayer.workloads import suite
 
 
 def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundBug]) -> None:
-    """Cut the failure of a suite's test to one line if earlier failures have shown its bug, else to its message.
+    """Cut the failure of a suite's test to one line if earlier failures have shown its bugs, else to its message.
 
+    A message proves only one anomaly, so it also gets the names of its run's other bugs, unless they were named before.
     JUnit's file and the page are written by now, and keep the whole message.
     """
     shown: list[FoundBug] = []
+    named: list[FoundBug] = []
     for report in failures:
         if not report.nodeid.startswith(f"{suite.__name__}::"):
             continue
         stores = {run.store for run in runs_of(report.user_properties) if run.verdict == "invalid"}
-        proved = [bug for bug in bugs if not stores.isdisjoint(bug.stores) and _is_proved_by(report, bug)]
-        if proved and all(bug in shown for bug in proved):
+        of_run = [bug for bug in bugs if not stores.isdisjoint(bug.stores)]
+        proved = [bug for bug in of_run if _is_proved_by(report, bug)]
+        unnamed = [bug for bug in of_run if bug not in named]
+        is_repeat = proved and not unnamed and all(bug in shown for bug in proved)
+        if is_repeat:
             report.longrepr = one_line(f"the same bug as above; report: {near(Path(min(stores)) / REPORT)}")
             report.sections.clear()
         elif proved:
             _hide_code(report)
+            if len(of_run) > 1:
+                _name_bugs(report, unnamed)
         shown += proved
+        named += of_run if proved else []
+
+
+def _name_bugs(report: pytest.TestReport, bugs: Sequence[FoundBug]) -> None:
+    """Add a line for each of these bugs below a failure's message."""
+    add_section = getattr(report.longrepr, "addsection", None)
+    if add_section and bugs:
+        add_section("new in this test", "\n".join(one_line(str(found.bug)) for found in bugs))
 
 
 def _hide_code(report: pytest.TestReport) -> None:

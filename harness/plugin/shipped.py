@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import (
+    AnomalyFound,
     ClusterError,
     ContractError,
     HarnessError,
@@ -20,6 +21,7 @@ from kingslayer.api.errors import (
     UsageError,
     problem_of,
 )
+from kingslayer.api.system_info import info_of
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.suite.entry import UNFIT
 from kingslayer.harness.batch.suite.plan import SuitePlan, arguments_of
@@ -28,7 +30,7 @@ from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import RunWorkload, TimedOut
 from kingslayer.harness.plugin.side_by_side import SideBySide
-from kingslayer.harness.plugin.suite_journal import SuiteJournal
+from kingslayer.harness.plugin.suite_journal import SuiteJournal, has_failed_boot
 from kingslayer.harness.plugin.text import test_command
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import RunFolder
@@ -91,6 +93,7 @@ class RunShipped(RunWorkload):
         self._planned = planned
         self._suite_runs = suite_runs
         self._took_s = 0.0
+        self._last_result: Result | None = None
 
     def _test(self) -> str:
         return self._planned.test.id
@@ -113,6 +116,11 @@ class RunShipped(RunWorkload):
         return test_command(self._test(), needs_pyargs, self._config, words)
 
     def _on_cluster(self, config: RunConfig) -> Result:
+        self._last_result = None
+        self._last_result = self._result_of_attempt(config)
+        return self._last_result
+
+    def _result_of_attempt(self, config: RunConfig) -> Result:
         """Return the result of the present attempt. It is executed only if the journal lacks it."""
         outcome = self._suite_runs.journal.finished(config)
         if outcome is None:
@@ -150,21 +158,33 @@ class RunShipped(RunWorkload):
     def _run(self, config: RunConfig, execute: Callable[[RunConfig], Result], replay: str) -> Result:
         """Execute a run, and stop the suite if the run's error shows that the set-up is wrong."""
         __tracebackhide__ = True
-        is_first_run = not self._suite_runs.tried
         is_new_workload = config.workload not in self._suite_runs.tried
         self._suite_runs.tried.add(config.workload)
         try:
             return self._attempt(replace(self._planned, config=config), execute, replay)
         except _NotRun as error:
             pytest.skip(str(error))
+        except AnomalyFound:
+            has_crashed_at_boot = self._last_result is not None and has_failed_boot(self._last_result.summary)
+            if has_crashed_at_boot and self._never_boots(config, is_crash=True):
+                self._item.session.shouldfail = WRONG_SETUP
+            raise
         except (Inconclusive, ContractError, UsageError) as error:
             # An error that names a fault family concerns only that fault. What has worked before is set up correctly.
             is_about_fault = getattr(error, "family", "")
             is_users_mistake = error.cause in (Cause.CONTRACT_BROKEN, Cause.REFUSED) and not is_about_fault
-            has_never_booted = is_first_run and error.cause is Cause.BOOT_FAILED
-            if (is_new_workload and is_users_mistake) or has_never_booted or error.cause is Cause.NO_TAKEOVER:
+            never_boots = error.cause is Cause.BOOT_FAILED and self._never_boots(config, is_crash=False)
+            has_wrong_lease = error.cause in (Cause.WRONG_LEASE_KEY, Cause.NO_TAKEOVER)
+            if (is_new_workload and is_users_mistake) or never_boots or has_wrong_lease:
                 self._item.session.shouldfail = WRONG_SETUP
             raise
+
+    def _never_boots(self, config: RunConfig, *, is_crash: bool) -> bool:
+        """Return whether a failed boot shows that no other test could boot. Drawn settings may be its cause."""
+        info = info_of(self._plan.catalog.system)
+        added_options = config.options.keys() - self._config.options.keys()
+        has_drawn_settings = not added_options.isdisjoint([*info.small, *info.options])
+        return not has_drawn_settings and self._suite_runs.journal.boots.would_all_fail(is_crash=is_crash)
 
     def _skip_or_failure(self, config: RunConfig, missed: Inconclusive, note: str) -> BaseException:
         """Return the exception for a test whose last attempt has missed: a skip, unless `--cluster-strict` is on."""
@@ -216,7 +236,7 @@ class RunShipped(RunWorkload):
             if error.cause is Cause.BOOT_FAILED and is_resized:
                 failure = str(error).splitlines()[0]
                 pytest.skip(f"the scenario needs {config.nodes} nodes, and the system did not start on them: {failure}")
-            if not run.has_missed(error.cause):
+            if not run.has_missed(error.cause, self._last_result.history if self._last_result else None):
                 raise
             missed = error
 
@@ -270,6 +290,7 @@ def result_of(outcome: Outcome) -> Result:
     kinds: dict[Cause, type[HarnessError]] = {
         Cause.REFUSED: ImpossibleFault if problem.family else UsageError,
         Cause.CONTRACT_BROKEN: ContractError,
+        Cause.WRONG_LEASE_KEY: ContractError,
         Cause.NO_TAKEOVER: ContractError,
     }
     message, _, hint = problem.message.partition("\n  hint: ")

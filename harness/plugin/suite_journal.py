@@ -13,6 +13,8 @@ from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.history.causes import Cause
+from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 
 BATCH: Final[pytest.StashKey[Batch]] = pytest.StashKey()
@@ -27,6 +29,37 @@ def key_of(config: RunConfig) -> bytes:
     return msgspec.json.encode(replace(config, trial_facets=()), order="sorted")
 
 
+CRASHED_BOOTS_MAX: Final = 3
+"""One crash at a boot may be a rare race. After so many, and no boot that has succeeded, the suite gives up."""
+
+
+class Boots:
+    """How the boots of the suite's clusters have ended."""
+
+    def __init__(self) -> None:
+        self._has_succeeded = False
+        self._crashed_seeds: set[int] = set()  # the runs on one cluster have one seed
+
+    def note(self, outcome: Outcome) -> None:
+        """Count the boot of a run."""
+        summary = outcome.summary
+        if not has_failed_boot(summary):
+            self._has_succeeded = True
+        elif summary.anomalies:
+            self._crashed_seeds.add(outcome.config.seed)
+
+    def would_all_fail(self, *, is_crash: bool) -> bool:
+        """Return whether further boots are hopeless, after one with the user's own settings has failed."""
+        if self._has_succeeded:
+            return False
+        return not is_crash or len(self._crashed_seeds) >= CRASHED_BOOTS_MAX
+
+
+def has_failed_boot(summary: Summary) -> bool:
+    """Return whether a run has ended at its boot, by an error or by a crash."""
+    return any(problem.cause is Cause.BOOT_FAILED for problem in summary.problems)
+
+
 class SuiteJournal:
     """The finished runs of the suite. Without a batch, it only tells the listener.
 
@@ -39,7 +72,10 @@ class SuiteJournal:
         self._batch = batch
         self._outcomes: dict[bytes, Outcome] = {}
         self.earlier: list[FurtherRun] = []
+        self.boots = Boots()
         if batch:
+            for outcome in batch.journal.outcomes:
+                self.boots.note(outcome)
             self._outcomes = {key_of(outcome.config): outcome for outcome in batch.journal.outcomes}
             for label in dict.fromkeys(batch.journal.labels):
                 seed_offset, _, test = label.partition(" ")
@@ -52,6 +88,7 @@ class SuiteJournal:
 
     def add(self, run: PlannedRun, outcome: Outcome) -> None:
         """Record a run, unless it was stopped before it found a new bug."""
+        self.boots.note(outcome)
         key = key_of(outcome.config)
         label = f"{run.seed_offset} {run.test.id}"
         if self._batch is None:

@@ -15,9 +15,10 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HarnessError
+from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.harness.batch.journal import RUNS, RunJournal
 from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.batch.results.results import FoundBug
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import (
@@ -41,7 +42,7 @@ from kingslayer.harness.plugin.shipped import OVER_BUDGET, STOPPED
 from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
-from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.run.store import REPORT, RunFolder
 from kingslayer.platforms.files import point_link
 from kingslayer.primitives.registry import own_sentences
 from kingslayer.promises.standing import PromiseState
@@ -54,6 +55,7 @@ RUN_LINES_MAX: Final = 4
 """Without `-v`, a session lists its runs, and its reasons for skipping, only up to this number."""
 _SAVE_EVERY_S: Final = 10.0
 """The time between saves while tests pass. Each save rewrites the results of all tests."""
+_UNREPORTED: Final = f"{suite.__name__}::unreported_bugs"
 _COLOURS: Final = {"valid": "green", "invalid": "red", PromiseState.HELD: "green", PromiseState.BROKEN: "red"}
 
 
@@ -71,7 +73,8 @@ class SessionSummary:
         self._saved_s = self._start_s
         self._record: SessionRecord | None = None
         self._overview: Overview | None = None
-        self._last_line = ""
+        self._page = Path()
+        self._write_error = ""
         self._why_stopped = ""
         self._resume_token = ""
         self._extra_tests = {FURTHER_SEEDS}
@@ -135,6 +138,27 @@ class SessionSummary:
             if self._record and report.failed and (is_users_test or hasattr(report, "node")):  # `node` is xdist's
                 self._show_bugs(run.outcome for run in self._tally.cases[report.nodeid].runs)
 
+    @pytest.hookimpl(wrapper=True, trylast=True)
+    def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, object, object]:
+        """Add a failure if the session has found a new bug for which no test has failed.
+
+        For example, a run starts ahead of its test, and a fixture may then skip that test.
+        """
+        result = yield
+        if self._record and not session.testsfailed and (bugs := self._new_bugs(self._record)):
+            lines = [f"{bug.line()}; report: {near(Path(bug.store) / REPORT)}" for bug in bugs]
+            message = visible("\n".join(["runs have found bugs, although no test has failed", *lines]))
+            location = (suite.__name__, None, _UNREPORTED.rpartition("::")[2])
+            report = pytest.TestReport(_UNREPORTED, location, {}, "failed", message, "call")
+            session.config.hook.pytest_runtest_logreport(report=report)
+        return result
+
+    def _new_bugs(self, record: SessionRecord) -> list[FoundBug]:
+        self._write_error = ""
+        record = self._with_journal(self._save_record(record))
+        has_anomaly = any(run.outcome.summary.anomalies for test in record.cases for run in test.runs)
+        return Overview([record]).results.new if has_anomaly else []
+
     def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
         """Note why the session ends early. pytest also calls this hook for `pytest.exit`."""
         self._why_stopped = visible(str(excinfo.value)) or "it was interrupted"
@@ -151,6 +175,10 @@ class SessionSummary:
                 if overview.evaded() or overview.results.hindered:
                     session.exitstatus = pytest.ExitCode.TESTS_FAILED
             self._overview = self._write_page(replace(record, exit_code=int(session.exitstatus)))
+            # Otherwise CI would be green, and its artifact would have no page, or that of an unfinished session.
+            if self._write_error and session.exitstatus == pytest.ExitCode.OK:
+                session.exitstatus = ClusterError.exit_code
+                self._overview = Overview([replace(self._overview.records[0], exit_code=ClusterError.exit_code)])
             if github.is_active():
                 self._report_to_github(self._overview)
 
@@ -178,7 +206,8 @@ class SessionSummary:
             headline, *rest = formats.lines(self._overview, is_short=self._is_short)
             verdict = self._overview.status[1]
             terminalreporter.write_line(headline, **{_COLOURS.get(verdict, "yellow"): True})
-            for line in (*rest, one_line(self._last_line), *self._next_steps(self._overview)):
+            where = f"the results were not stored: {self._write_error}" if self._write_error else ""
+            for line in (*rest, one_line(where or f"results: {near(self._page)}"), *self._next_steps(self._overview)):
                 terminalreporter.write_line(line)
 
     @pytest.hookimpl(trylast=True)
@@ -258,13 +287,18 @@ class SessionSummary:
 
     def _write_page(self, record: SessionRecord) -> Overview:
         """Save the record, write the results page, and keep the page's path for the terminal."""
-        record = self._save_record(record)
+        self._write_error = ""
+        overview = Overview([self._with_journal(self._save_record(record))])
         with self._writing():
-            record = read_record(self._folder)  # it adds the runs that only the journal has
-        overview = Overview([record])
-        with self._writing():
-            self._last_line = f"results: {near(formats.write(self._folder, overview))}"
+            self._page = formats.write(self._folder, overview)
         return overview
+
+    def _with_journal(self, record: SessionRecord) -> SessionRecord:
+        """Return a record that was just saved, with the runs that only the journal has."""
+        with self._writing():
+            if not self._write_error:  # otherwise the folder has an older record
+                return read_record(self._folder)
+        return record
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
@@ -273,7 +307,7 @@ class SessionSummary:
             with self._lock:
                 yield
         except (OSError, HarnessError) as error:
-            self._last_line = f"the results were not stored: {getattr(error, 'message', error)}"
+            self._write_error = str(getattr(error, "message", error))
 
     def _details(self) -> Iterator[tuple[str, str]]:
         """Yield the lines of the section "consistency", each with the verdict that gives its colour, or ""."""

@@ -22,8 +22,10 @@ from kingslayer.harness.batch.sessions.record import (
     RecordedTest,
     Replayed,
 )
+from kingslayer.harness.findings.known import Known
 from kingslayer.harness.plugin import github
 from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.expected import MARKS
 from kingslayer.harness.plugin.items import WHY
 from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
 from kingslayer.harness.run.store import RunFolder
@@ -104,6 +106,8 @@ class Tally:
         report = yield
         if report.when == "call" and _DELETED in item.stash:
             vars(report)["deleted_runs"] = item.stash[_DELETED]
+        if marks := item.stash.get(MARKS, None):
+            vars(report)["kingslayer_marks"] = sorted(mark.decode() for mark in marks)
         if needs_cluster(item):
             vars(report)["needs_cluster"] = True
             if isinstance(report.longrepr, tuple):  # a skip: (file, line, reason)
@@ -118,6 +122,10 @@ class Tally:
         # The test of a regression case adds whether its bug has come back.
         if replayed := getattr(report, "replayed", None):
             self.cases[test] = replace(self._case(test), replayed=msgspec.json.decode(replayed, type=Replayed))
+
+        if marks := getattr(report, "kingslayer_marks", None):
+            decoded = tuple(msgspec.json.decode(mark, type=Known) for mark in marks)
+            self.cases[test] = replace(self._case(test), marks=decoded)
 
         has_anomaly = any(run.verdict == "invalid" for run in self.runs.get(test, ()))
         is_failed_or_rerun = not (report.passed or report.skipped)
@@ -170,12 +178,18 @@ class Tally:
 
     def _add_runs(self, test: str, properties: Iterable[tuple[str, object]], deleted: Mapping[str, str]) -> None:
         """Add a test's new runs. Its reports for setup, call and teardown repeat the earlier runs."""
-        seen = set(self.runs.get(test, ()))
-        if new := [run for run in runs_of(properties) if run not in seen]:
-            added = [_run_for_page(run, self._display_names, deleted) for run in new]
-            self.runs.setdefault(test, []).extend(new)
+        for run in runs_of(properties):
+            runs = self.runs.setdefault(test, [])
+            if run in runs:
+                continue
+            # A later failure of the test changes the verdict of a run that an earlier report had.
+            same_folders = (index for index, other in enumerate(runs) if run.store and other.store == run.store)
+            index = next(same_folders, len(runs))
+            runs[index : index + 1] = [run]
+
             case = self._case(test)
-            self.cases[test] = replace(case, runs=(*case.runs, *added))
+            recorded = _run_for_page(run, self._display_names, deleted)
+            self.cases[test] = replace(case, runs=(*case.runs[:index], recorded, *case.runs[index + 1 :]))
 
 
 def _run_for_page(

@@ -56,7 +56,7 @@ def until_decided(
     cases.check_script(case)
     config = runnable(case.config, log)
     case_folders = [case.path.parent] if case.path.is_relative_to(Path.cwd()) else []
-    known = cases.known_bugs(Path("known.toml"), log, *case_folders)
+    known = cases.known_bugs(Path("known.toml"), *case_folders)
     # An anomaly that only the case itself would excuse may be its bug, so it must not pass in silence.
     known = [entry for entry in known if entry.bug != case.bug]
     has_rate_or_time_limit = case.found.hits or seconds

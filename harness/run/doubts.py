@@ -50,4 +50,6 @@ def _without_explained(verdict: Verdict, doubt: Doubt) -> Verdict:
         listed.append(checks.failed(first.checker, (anomaly.kind for anomaly in remaining)))
     else:
         verdict = replace(verdict, status="unknown", cause=Cause.UNDECIDED)
-    return replace(verdict, anomalies=remaining, checks=tuple(listed), reasons=(why, *verdict.reasons))
+    unreported = tuple(anomaly for anomaly in verdict.unreported if not doubt.explains(anomaly.kind))
+    reasons = (why, *verdict.reasons)
+    return replace(verdict, anomalies=remaining, unreported=unreported, checks=tuple(listed), reasons=reasons)

@@ -286,14 +286,36 @@ def _check_all(
     *,
     of_run: bool,
 ) -> tuple[Verdict, bool]:
-    """Run all checkers. Return their merged verdict, and whether they finished without Ctrl-C."""
+    """Run all checkers. Return their merged verdict, and whether they finished without Ctrl-C.
+
+    Raises:
+        HarnessError: a checker has refused the history, and no other one has found an anomaly on the nodes.
+    """
     verdicts: list[Verdict] = []
+    refusals: list[HarnessError] = []
     # The garbage collector is off meanwhile: it would visit millions of objects that are all in use.
     with suppress(KeyboardInterrupt), without_collections(), interruptible():
         for checker in checkers:
-            verdict = checked_by_contract(checker.name, partial(_check, checker, warn=warn), history)
+            try:
+                verdict = checked_by_contract(checker.name, partial(_check, checker, warn=warn), history)
+            except HarnessError as error:
+                if not of_run:
+                    raise
+                refusals.append(error)
+                verdict = Verdict(status="unknown", reasons=(error.message,), cause=Cause.CHECKER_CRASHED)
             verdicts.append(_with_checks(checker.name, verdict, history, of_run=of_run))
     unfinished = checkers[len(verdicts) :]
+
+    if refusals:
+        from kingslayer.checkers.every_run.nodes import is_of_nodes  # slow to import, and `check` needs it nowhere else
+
+        # A client that breaks its contract may have caused any anomaly in the answers, but none on the nodes.
+        verdicts = [
+            verdict for verdict in verdicts if all(is_of_nodes(anomaly, history) for anomaly in verdict.anomalies)
+        ]
+        if not any(verdict.anomalies for verdict in verdicts):
+            raise refusals[0]
+
     if unfinished:
         verdicts.append(_unfinished(unfinished, store))
 

@@ -22,6 +22,7 @@ from kingslayer.history.history import FaultWindow, History, RecordedOperation
 from kingslayer.history.verdict import WORST_FIRST
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.primitives.requests import Broken, Request, Requests, UnknownResult
+from kingslayer.text.printable import visible
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.requests import OPERATIONS
 
@@ -56,7 +57,7 @@ class Recording:
     Attributes:
         requests: those of all clients, with arguments and results as the history has them. An argument without a
             name, such as the value of a write, is `arguments["value"]`.
-        logs: by node, the last 8 MiB of each of its logs.
+        logs: by node, the whole text of its logs. Reading a log of more than 8 MiB raises UsageError.
         history: all events.
     """
 
@@ -64,6 +65,34 @@ class Recording:
     faults: Sequence[RecordedFault]
     logs: Mapping[str, str]
     history: History
+
+
+class _WholeLogs(Mapping[str, str]):
+    """The logs of a run, by node. A part of a log would let a check pass, or accuse, without evidence."""
+
+    def __init__(self, folder: files.RunFolder) -> None:
+        self._texts = {node: "".join(texts.values()) for node, texts in folder.logs().items()}
+        self._cut = folder.cut_logs()
+
+    def __getitem__(self, node: str) -> str:
+        __tracebackhide__ = True
+        if node in self._cut:
+            raise UsageError(
+                f"a check reads the logs of {node}, but only the last {files.LOG_BYTES >> 20} MiB of {self._cut[node]} "
+                "were kept",
+                "let the server log less, or shorten the run. To forbid a line, put it into `log_patterns`, which "
+                "searches the whole log",
+            )
+        return self._texts[node]
+
+    def __contains__(self, node: object) -> bool:
+        return node in self._texts
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._texts)
+
+    def __len__(self) -> int:
+        return len(self._texts)
 
 
 Check: TypeAlias = Callable[[Recording], Any]
@@ -91,7 +120,7 @@ def results_of(checks: Sequence[Check], result: Result) -> list[OwnCheck]:
     history = result.history
     faults = [_fault_of(window, [*result.record.nodes]) for window in history.faults]
     operations = {_request_of(operation, faults): operation for operation in history.operations()}
-    logs = {node: "".join(texts.values()) for node, texts in result.folder.logs().items()}
+    logs = _WholeLogs(result.folder)
     # With the known names, a misspelt one is an error, and does not select nothing.
     names = sorted({*OPERATIONS, *(request.f for request in operations)})
     recording = Recording(Requests(operations, names), faults, logs, history)
@@ -144,7 +173,7 @@ def first_lines(error: BaseException) -> str:
     """Return the message of a failed assertion, without the indented lines in which pytest explains its values."""
     first, *others = str(error).splitlines() or [""]
     lines = [first, *(line for line in others if line and not line[0].isspace())]
-    return "; ".join(lines)[:MESSAGE_CHARS_MAX] or "an assertion failed"
+    return visible("; ".join(lines)[:MESSAGE_CHARS_MAX]) or "an assertion failed"
 
 
 def _found_by(check: Check, recording: Recording) -> Iterator[object]:

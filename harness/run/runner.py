@@ -51,7 +51,10 @@ Job = Coroutine[Any, Any, None]
 
 
 class Started(NamedTuple):
-    """The nodes, nemesis and metadata of a started system under test. RunRecord documents the metadata fields."""
+    """The nodes, nemesis and metadata of a started system under test. RunRecord documents the metadata fields.
+
+    With a `failure`, the system has crashed while it started. The history has that crash, and no client begins.
+    """
 
     nodes: Mapping[str, str]
     faults: Nemesis | None = None
@@ -59,6 +62,7 @@ class Started(NamedTuple):
     settings: Mapping[str, Any] = {}
     expected: Expected | None = None
     shared_with: tuple[str, ...] = ()
+    failure: HarnessError | None = None
 
 
 class Played(NamedTuple):
@@ -238,6 +242,8 @@ class Run:
                     started = await stack.enter_async_context(self.subject.running(self))
                 self.store_record(self._describe(started))
                 with self.stop.on_error():
+                    if started.failure:
+                        raise started.failure
                     await self._drive(started)
             with self.stop.on_error():
                 self._record_end()

@@ -208,6 +208,11 @@ class RunFolder:
                     logs_by_node.setdefault(path.parent.name, {})[path.name] = log
         return dict(sorted(logs_by_node.items()))
 
+    def cut_logs(self) -> dict[str, str]:
+        """Return, by node, the name of a log of which only the last LOG_BYTES were kept."""
+        paths = (self.path / NODES).glob("*/*")
+        return {path.parent.name: path.name for path in paths if path.lstat().st_size >= LOG_BYTES}
+
     def _read(self, name: str, kind: type[T]) -> T | None:
         """Decode a JSON file of the run; None if it is missing."""
         path = self.path / name

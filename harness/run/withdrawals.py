@@ -8,6 +8,7 @@ from difflib import get_close_matches
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
+from kingslayer.checkers.every_run.own_assertions import OwnAssertions
 from kingslayer.contract.blame import Charge, Explanation, advice, explanations
 from kingslayer.contract.freedoms import Freedoms
 from kingslayer.contract.withdrawal import Withdrawal
@@ -44,7 +45,8 @@ def with_contract(summary: Summary, freedoms: Freedoms) -> Summary:
     explained = {id(charge): found for found in explanations(charges) for charge in found.charges}
     anomalies = [_with_blame(charge.anomaly, explained[id(charge)], freedoms.timeline) for charge in charges]
 
-    notes = filter(None, [advice(charges)])
+    is_experiment = any(check.name == OwnAssertions.name for check in summary.checks)
+    notes = filter(None, [advice(charges, can_shrink=not is_experiment)])
     return replace(
         summary, anomalies=tuple(anomalies), withdrawn=_withdrawn(freedoms), reasons=(*summary.reasons, *notes)
     )

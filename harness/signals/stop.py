@@ -11,6 +11,9 @@ from typing import Final
 LAST_S: Final = 4.0
 """How long all steps between an early stop and the check may take together."""
 
+COLLECT_S: Final = 15.0
+"""How long fetching the nodes' logs and crashes may take after a failure, when nobody has asked for a quick end."""
+
 LAST_MIN_S: Final = 0.2
 """How long each of them may take, even if the others took too long."""
 
@@ -38,6 +41,11 @@ class Stop(asyncio.Event):
     def left_s(self) -> float:
         """Return how long the steps that follow an early stop may still take, such as the heal of the faults."""
         return max(LAST_MIN_S, self._end_s - asyncio.get_running_loop().time())
+
+    def allow_collecting(self) -> None:
+        """After a failure, give the evidence on the nodes time of its own. The heals may have used up LAST_S."""
+        if self.error is not None:
+            self._end_s = max(self._end_s, asyncio.get_running_loop().time() + COLLECT_S)
 
     def fail(self, error: Exception) -> None:
         """End the run because of a failure. Later reasons do not count: they may follow from the first one."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import copy
 import logging
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Final, cast
 
@@ -52,6 +52,7 @@ from kingslayer.workloads import ON_REQUEST
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 LIMIT_S: Final = 180.0
+"""The limit for each phase. A description has its own limits for its boot, its restarts and its takeovers."""
 BLOCK_S: Final = 1.0
 """How long the clients' code may block the event loop."""
 
@@ -76,7 +77,7 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
         For each facet, the cluster, and each whole workload of the user's: what was called, and the mistakes.
 
     Raises:
-        HarnessError: the configuration is wrong, or the system does not start within LIMIT_S.
+        HarnessError: the configuration is wrong, or a phase does not end within LIMIT_S.
     """
     logging.getLogger("asyncio").setLevel(logging.ERROR)  # it warns of writes to connections that the proxy has cut
     check_options(config)
@@ -110,31 +111,43 @@ async def _try(
     cluster: Cluster, config: RunConfig, observer: Observer, watchdog: Watchdog
 ) -> Sequence[TrialCalls] | None:
     """Boot the cluster, and return the trials of its facets and of itself; None if it may support only one node."""
+    servers_limit_s = None if cluster.info.is_described else LIMIT_S
+    async with _within(servers_limit_s, "booting", "check what the system's `boot` method is waiting for"):
+        if not await _boot(cluster, observer):
+            return None
+    watchdog.only_interrupt(BLOCK_S)
+
+    hint = "check what the client is waiting for"
+    async with _within(LIMIT_S, "asking each node", hint):
+        node, answers = await _serving_node(cluster, config)
+    clients = {name: partial(_client, name, cluster, config, node) for name in _facets_to_try(cluster)}
+    tried = {name: TrialCalls(name, cluster.names, cluster.info) for name in clients}
+    order = [node, *(other for other in cluster.names if other != node)]
+    for name, calls in tried.items():
+        make = partial(_client, name, cluster, config)
+        async with _within(LIMIT_S, f"trying {name}", hint):
+            await try_facet(calls, partial(Following, make, order, calls.followed), observer)
+    for name, answered in answers.items():
+        note(tried[name], answered)
+
+    observer.phase("losing requests and replies")
+    async with _within(LIMIT_S, "losing requests and replies", hint):
+        await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
+    observer.phase("trying the cluster")
+    async with _within(servers_limit_s, "trying the cluster", "check what a restart or a status is waiting for"):
+        return [*tried.values(), await try_cluster(cluster, config.options, node)]
+
+
+@asynccontextmanager
+async def _within(limit_s: float | None, phase: str, hint: str) -> AsyncIterator[None]:
+    """Raise ClusterError if a phase does not end in time."""
     try:
-        async with asyncio.timeout(LIMIT_S):
-            if not await _boot(cluster, observer):
-                return None
-            watchdog.only_interrupt(BLOCK_S)
-
-            node, answers = await _serving_node(cluster, config)
-            clients = {name: partial(_client, name, cluster, config, node) for name in _facets_to_try(cluster)}
-            tried = {name: TrialCalls(name, cluster.names, cluster.info) for name in clients}
-            order = [node, *(other for other in cluster.names if other != node)]
-            for name, calls in tried.items():
-                make = partial(_client, name, cluster, config)
-                await try_facet(calls, partial(Following, make, order, calls.followed), observer)
-            for name, answered in answers.items():
-                note(tried[name], answered)
-
-            observer.phase("losing requests and replies")
-            await _prove([(calls, clients[name]) for name, calls in tried.items()], cluster, cluster.nodes[node])
-            observer.phase("trying the cluster")
-            return [*tried.values(), await try_cluster(cluster, config.options, node)]
+        async with asyncio.timeout(limit_s) as timeout:
+            yield
     except TimeoutError:
-        message = f"`kingslayer try` did not finish testing {config.system} within {LIMIT_S:g} s"
-        raise ClusterError(
-            message, "a cluster should start in seconds: check what the system's `boot` method is waiting for"
-        ) from None
+        if not timeout.expired():
+            raise ClusterError(f"`kingslayer try` met a timeout while {phase}", hint) from None
+        raise ClusterError(f"`kingslayer try` did not finish {phase} within {limit_s:g} s", hint) from None
 
 
 async def _boot(cluster: Cluster, observer: Observer) -> bool:

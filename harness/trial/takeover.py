@@ -28,5 +28,6 @@ async def try_takeover(calls: TrialCalls, cluster: Cluster) -> None:
         raise takeover.NoTakeover(measured.waited_in_vain_s, cluster.info.lease)
     if measured.seconds:
         calls.mistakes["takeover"] = []  # marks it as tried
+        calls.proved.append(measured.sentence(cluster.info.lease))
     if measured.advice:
         calls.skipped.append(f"takeover: {measured.advice}")

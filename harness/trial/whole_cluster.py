@@ -13,6 +13,7 @@ from kingslayer.api.errors import HarnessError, OpError, describe
 from kingslayer.clusters.systems.described.shared_state import facet_to_probe, why_unrelated
 from kingslayer.harness.signals.watchdog import Blocked
 from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.subjects.cluster.driving import lease_key
 from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.trial.calls import TrialCalls
 from kingslayer.harness.trial.takeover import try_takeover
@@ -44,7 +45,19 @@ async def try_cluster(cluster: Cluster, options: Mapping[str, Any], serving: str
     if cluster.info.is_described and cluster.membership:
         await _try_members(calls, cluster)
     await try_takeover(calls, cluster)
+    await _try_lease_key(calls, cluster)
     return calls
+
+
+async def _try_lease_key(calls: TrialCalls, cluster: Cluster) -> None:
+    """Boot again behind the relay of the fault `statement`, and show which requests contain the key of [lease]."""
+    if not cluster.topology.can_aim_at_lease:
+        return
+    await cluster.boot(relays_statements=True)
+    try:
+        await lease_key.show_matches(cluster, calls.proved.append)
+    except lease_key.WrongLeaseKey as error:
+        calls.note_mistake("lease", f"was not found: {error.message}\n{error.hint}")
 
 
 async def _try_members(calls: TrialCalls, cluster: Cluster) -> None:

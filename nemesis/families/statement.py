@@ -111,6 +111,8 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
 
     Until a node has sent one of them, all are hit. A stored schedule lists those that were hit.
     """
+    updates: bool = False
+    """Whether only SQL's `UPDATE` and `DELETE` are hit, if the nodes send any. They often rely on an earlier read."""
     hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
     """How long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s."""
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
@@ -123,6 +125,14 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
     lease: bool = False
     """Whether only the requests that name the `key` of [`[lease]`](description.md#lease) are hit: each one until the
     heal, or one with `once`. A `delay` then hangs.
+
+    The key is looked for in the SQL and its bound values, also behind EXECUTE, and in a Redis command and its script.
+    A number also matches an integer that a driver binds in binary form, such as the id of an advisory lock. Write a
+    pair of ids as `"7, 42"`.
+
+    If the key names a table or a key of Redis, a request that changes only other tables or keys is the leader's work,
+    and passes. If the fault still hits requests about unrelated tables or keys, it may have stopped the work, too.
+    `renewal-fails` is then UNKNOWN, and lists those requests.
     """
 
 
@@ -189,7 +199,11 @@ class AtStatements:
         elif report.seen or not report.has_unparsed:  # skip the sweep only if all traffic so far was unreadable
             report = await (self._hit_once if self._params.once else self._sweep)(report, end_s)
 
-        if report.has_unparsed and self._action != START:
+        # A request that names the lease is hit however many statements there are. One such hit is all that is wanted.
+        has_missed_some = report.has_unparsed or report.is_full
+        if self._params.lease:
+            has_missed_some = report.has_unparsed and not report.hits
+        if has_missed_some and self._action != START:
             kind, fallback = self._query_fault()
             self._fallback = fallback
             # Definite means that the fallback found no query to hit.
@@ -312,6 +326,8 @@ class AtStatements:
         regression test names, and that test would otherwise pass without a fault.
         """
         names = self._params.statements
+        if self._params.updates and not names:
+            names = tuple(name for name in report.seen if name.upper().startswith(("UPDATE ", "DELETE ")))
         return None if report.seen.keys().isdisjoint(names) else names
 
     def _owed(self, report: StatementReport) -> list[str]:

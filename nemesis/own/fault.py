@@ -16,7 +16,7 @@ from kingslayer.history.effects import LEAVES_DAMAGE, Effect
 from kingslayer.history.history import UNPROVEN
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.measure import log_sizes, require_running, restart_dead, signal_servers, states, wait_states
-from kingslayer.nemesis.own.steps import StepFailed, call, persistently, takes_result
+from kingslayer.nemesis.own.steps import RETRY_S, StepFailed, call, persistently, takes_result
 from kingslayer.platforms.signals import SIGKILL
 
 NO_PROOF: Final = "it has no proof"
@@ -46,6 +46,7 @@ class Injection(Combining):
         self._needs_servers = needs_servers
         self._results: dict[str, Any] = {}
         self._unhealed: list[str] = []
+        self._end_deadlines_s: dict[str, float] = {}
         self._has_begun = False
         self._why_unproven = "" if fault.proof else NO_PROOF
 
@@ -88,7 +89,7 @@ class Injection(Combining):
         A server that has died although no effect allows that stays dead, as it would under a partition.
 
         Raises:
-            FaultError: the heal failed.
+            FaultError: the heal failed, or the proof is still true afterwards.
         """
         if not self._has_begun:
             return {}
@@ -101,6 +102,7 @@ class Injection(Combining):
         try:
             if fault.while_stopped:
                 await self._on_each(self._unhealed, self._heal, "its heal failed")
+                await self._require_healed(self._names)
             else:
                 # The heal may be what lets a dead server start. If it needs the server, it succeeds further down.
                 await asyncio.gather(*(self._try_heal(name) for name in dead if name in self._unhealed))
@@ -108,7 +110,19 @@ class Injection(Combining):
             evidence = await restart_dead(self._cluster, dead) if dead else {}
 
         await self._on_each(self._unhealed, self._heal, "its heal failed")
+        if not fault.while_stopped:
+            # A proof such as "the server does not answer" stays true while another fault hits that server.
+            shared = {name for other in self.neighbours() for name in other.nodes}
+            await self._require_healed([name for name in self._names if name not in shared])
         return sizes | evidence
+
+    async def _require_healed(self, names: Sequence[str]) -> None:
+        """Wait until the proof is false again. Otherwise the fault goes on, and the server would be blamed for it."""
+        proof = self._fault.proof
+        # A proof that takes the action's result compares with the earlier state, which a heal need not restore.
+        if proof is None or takes_result(proof) or self._why_unproven or not self._fault.healing:
+            return
+        await self._on_each(names, self._await_end, "its heal had no effect")
 
     async def _stop(self, names: Collection[str]) -> None:
         await signal_servers(self._cluster.nodes, names, SIGKILL)
@@ -128,13 +142,26 @@ class Injection(Combining):
         if proof is None or takes_result(proof):  # such a proof compares with the earlier state itself
             return False
 
-        async def is_true(name: str) -> bool:
-            with suppress(StepFailed, TimeoutError):
-                await asyncio.wait_for(self._prove(name), self._fault.timeout_s)
-                return True
-            return False
+        return any(await asyncio.gather(*map(self._is_proof_true, self._names)))
 
-        return any(await asyncio.gather(*map(is_true, self._names)))
+    async def _is_proof_true(self, name: str) -> bool:
+        with suppress(StepFailed, TimeoutError):
+            await asyncio.wait_for(self._prove(name), self._fault.timeout_s)
+            return True
+        return False
+
+    async def _await_end(self, name: str) -> None:
+        """Wait until the proof is false on a node. A heal may take effect after a delay, as an action may."""
+        loop = asyncio.get_running_loop()
+        # The nemesis repeats a failed heal, which must not repeat the whole wait.
+        deadline_s = self._end_deadlines_s.setdefault(name, loop.time() + self._fault.timeout_s)
+        while await self._is_proof_true(name):
+            if loop.time() >= deadline_s:
+                raise StepFailed(
+                    f"its proof is still true {self._fault.timeout_s:g} s later. Correct the heal, or use a proof that "
+                    "is true only while the fault lasts."
+                )
+            await asyncio.sleep(RETRY_S)
 
     async def _act(self, name: str) -> None:
         attempt = partial(call, self._fault.action, self._node(name))

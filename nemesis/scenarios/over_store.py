@@ -25,6 +25,10 @@ BRIEF_S: Final = 1.0
 """How long a successor serves beside a dead leader, which cannot contradict it."""
 GAP_S: Final = 0.1
 """Separates two calls that must come in order."""
+UPDATE_DELAY_MS: Final = 1500
+"""Longer than the period of a job that is due each second."""
+UPDATE_DELAYS_S: Final = 60.0
+"""In this time, Quartz 2.3.2 fired up to six jobs twice, and in some runs none."""
 HOUR_MS: Final = 3_600_000
 RUN_BUDGET_S: Final = 150.0
 """No further episode begins after this planned time, so that a long lease gets few takeovers."""
@@ -93,6 +97,7 @@ class _Episodes:
         self._standbys = {"target": "majority", "nodes": [*nodes[1:]]}
         self._has_standbys = topology.is_orchestrator and len(nodes) > 1
         self._can_aim_at_lease = topology.can_aim_at_lease
+        self._may_share_jobs = topology.may_share_jobs and topology.has_readable_store
         self._has_record = bool(topology.lease and topology.lease.has_record)
 
     def cut_off_leader(self) -> Iterator[Episode]:
@@ -149,6 +154,12 @@ class _Episodes:
         if self._timings.work_round is None:
             yield from self._pause_at({"query": "second"})
 
+    def late_updates(self) -> Iterator[Episode]:
+        """A node reads that a job is free, and its update arrives when another node has already done that job."""
+        if self._has_standbys and self._may_share_jobs:
+            delays = self._all | {"action": "delay", "updates": True, "hold_ms": UPDATE_DELAY_MS}
+            yield Episode([_fault("statement", delays, UPDATE_DELAYS_S)], self._timings.overlap_s)
+
     def paused_leader(self) -> Iterator[Episode]:
         if self._has_standbys and not self._timings.leads_by_session:
             yield Episode([self._until_successor("pause", self._leader)], self._watch_s)
@@ -162,7 +173,8 @@ class _Episodes:
         if self._has_standbys:
             # The action "stop" would end only with the server, and so after the takeover.
             stop = self._until_successor("process", self._leader | {"action": "signal", "signal": "SIGTERM"})
-            yield Episode([stop], BRIEF_S)
+            # A leader that hangs in its shutdown may keep its lease, so the wait must be able to prove an outage.
+            yield Episode([replace(stop, write_within=self._timings.proof_s)], BRIEF_S)
 
     def skewed_successor(self) -> Iterator[Episode]:
         for offset_ms in (HOUR_MS, -HOUR_MS) if self._has_standbys else ():

@@ -167,6 +167,11 @@ class MomentWatcher:
                 if not wait.unserved:
                     wait.has_all.set()
 
+    @property
+    def has_seen_leader(self) -> bool:
+        """Whether any node has ever reported that it leads."""
+        return self._leader is not None
+
     def leaders(self) -> list[str]:
         """Return the nodes whose last status said that they lead."""
         return [node for node, status in self._last_status.items() if status.role == "leader"]
@@ -204,9 +209,8 @@ class MomentWatcher:
         """
         since_s = asyncio.get_running_loop().time() - RECENT_S
         has_leader = any(status.role == "leader" for status in self._last_status.values())
-        has_ever_had_leader = self._leader is not None
         all_respond = all(heard_s >= since_s for heard_s in self._heard_s.values())
-        return all_respond and has_leader == has_ever_had_leader
+        return all_respond and has_leader == self.has_seen_leader
 
     async def pause(self, seconds: float) -> None:
         """Sleep between two status polls. While a fault waits for an event, sleep only FAST_POLL_S."""

@@ -19,6 +19,7 @@ SAME_PROCESS = {
     SymptomKind.EXIT: f"{STOPS} loses-service loses-lease",
     SymptomKind.ABORT: f"{STOPS} loses-service loses-lease",
     SymptomKind.PANIC: f"{STOPS} loses-service loses-lease",
+    SymptomKind.TRAP: STOPS,
     SymptomKind.SEGFAULT: STOPS,
     SymptomKind.MISTAKE: STOPS,
     SymptomKind.LAG: "fails-calls limits-memory loses-service",
@@ -39,7 +40,13 @@ LATER = {
     SymptomKind.ASKED_DIGEST: "damages-data",
     SymptomKind.LOGGED_DIGEST: "damages-data",
 }
-ALWAYS = (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE, SymptomKind.TAKEN_TASK, SymptomKind.LATE_RELEASE)
+ALWAYS = (
+    SymptomKind.STEP_DOWN,
+    SymptomKind.DECLARED_END,
+    SymptomKind.DECLARED_LINE,
+    SymptomKind.TAKEN_TASK,
+    SymptomKind.LATE_RELEASE,
+)
 MOMENTS = {"before": (1, 0), "during": (3, 2.5), "same process": (5, 0), "next process": (6, 5)}
 """When a symptom comes and when its server was born, for a fault from 2 s to 4 s."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kingslayer.checkers.findings import MAX_REPORTED, Finding, verdict_of
+from kingslayer.checkers.findings import MAX_REPORTED, MAX_UNREPORTED, Finding, verdict_of
 from kingslayer.history.op import EventType, Op
 from kingslayer.history.verdict import Anomaly, Verdict
 
@@ -36,3 +36,18 @@ def test_many_findings_are_cut_and_no_kind_is_hidden(wording) -> None:
     ]
     wording(verdict.reasons, 2)
     wording(verdict_of("c", findings).reasons, 1)
+
+
+def test_each_different_crash_is_reported():
+    crashes = [found("panic", time)._replace(crash=time) for time in range(2 * MAX_REPORTED)]
+    assert len(verdict_of("mine", crashes).anomalies) == len(crashes)
+
+
+def test_an_early_flood_leaves_room_for_the_later_findings():
+    """The unreported ones are searched for a second bug, so they must come from the whole run."""
+    flood = [found("often", time) for time in range(3 * MAX_UNREPORTED)]
+    rare = found("often", len(flood))._replace(place="elsewhere")
+    unreported = verdict_of("mine", [*flood, rare]).unreported
+    assert len(unreported) == MAX_UNREPORTED
+    assert unreported[-1].place == "elsewhere"
+    assert unreported[-2].summary in {finding.summary for finding in flood[-10:]}

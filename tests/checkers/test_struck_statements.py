@@ -24,3 +24,13 @@ def test_the_statement_whose_error_was_hidden_is_named(wording):
     (named,) = with_statements([anomaly], [], events)
     wording(named.summary, "SET", "process 1", "n1")
     assert not any(gives(named.summary, other) for other in ("GET", "DEL"))
+
+
+def test_the_search_for_the_leader_is_never_a_cause():
+    polls = [Did("find-leader", None, None, "ok", None, at, at + 0.9, 0, "n1") for at in (1, 2)]
+    events = history([*polls, struck("EVAL", 2.5)], unit_ns=SECOND_NS)
+    anomaly = Anomaly(checker="work", kind="two nodes work at once", summary="both work", witness=(0, 1, 2, 3))
+
+    (named,) = with_statements([anomaly], [], events)
+    assert gives(named.summary, "EVAL", "n1")
+    assert not gives(named.summary, "find-leader")

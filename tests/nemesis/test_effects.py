@@ -59,7 +59,9 @@ def lived(params, dies, delayed=1):
     node.state.side_effect = lambda: states[-1]
     node.cpu.stops.return_value, node.flush_delay.count.return_value = 1, delayed
     node.disk.test_write.side_effect = lambda: WriteTest("", node.flush_delay.set.call_args.args[0])
-    group = SimpleNamespace(nodes={"n1": node}, restart=AsyncMock(side_effect=lambda _: states.append("running")))
+    group = SimpleNamespace(
+        nodes={"n1": node}, leader=None, restart=AsyncMock(side_effect=lambda _: states.append("running"))
+    )
     value = params | {"target": "one", "nodes": ["n1"], "effects": [*FAMILIES[params["kind"]].effects]}
 
     async def whole():
@@ -107,7 +109,7 @@ def test_slow_disks_are_healed_even_if_they_are_never_fast_at_the_same_time():
     for node, times_ms in zip(nodes.values(), ([100, 1], [100, 100, 1]), strict=True):
         node.state.return_value, node.flush_delay.count.return_value = "running", 1
         node.disk.test_write.side_effect = [WriteTest("", ms) for ms in times_ms + [100] * 500]
-    nemesis = Nemesis(SimpleNamespace(nodes=nodes))
+    nemesis = Nemesis(SimpleNamespace(nodes=nodes, leader=None))
 
     async def whole():
         slow = {"kind": "disk", "trouble": "slow", "hold_ms": 100, "target": "all", "nodes": [*nodes]}

@@ -88,7 +88,7 @@ class Led:
 )
 def test_aim(params: dict[str, Any], leader: str | None, expected: dict[str, Any], wording) -> None:
     """Targets about the leader hit or spare the current leader. Others stay as they are."""
-    found = asyncio.run(aim(params, Led(leader)))  # type: ignore[arg-type]
+    found = asyncio.run(aim(params, Led(leader).leader))
     if "note" in expected:
         wording(found["note"], expected["note"])
         found["note"] = expected["note"]

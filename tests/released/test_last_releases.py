@@ -12,7 +12,7 @@ from tests.support.real.user_projects import DECLARING, PROJECTS, WITH_KNOWN_BUG
 
 pytestmark = [pytest.mark.soak, pytest.mark.docker, pytest.mark.netns]
 
-RELEASES = {"0.8.0": "8f856f12", "0.9.0": "e1477b72"}
+RELEASES = {"0.9.0": "e1477b72", "0.10.0": "deba26af"}
 TRIAGES_MAX = 5
 
 

@@ -88,8 +88,8 @@ def test_an_unknown_event_is_damage_only_in_an_earlier_release(version, said):
 
 
 def test_unknown_members_survive_triage_and_a_resumed_night(monkeypatch):
-    """known.toml, the journal and unfinished.json keep what this release does not know."""
-    edit("known.toml", 'kind = "internal contradiction"', 'kind = "another"\nowner = "ann"')
+    """The journal and unfinished.json keep what this release does not know, and known.toml keeps its comments."""
+    edit("known.toml", 'kind = "internal contradiction"', 'kind = "another"\n# owner = "ann"')
     for name in ("unfinished.json", "runs.jsonl"):
         edit(f"{NIGHT}/{name}", "{", '{"owner": "ann",')
     monkeypatch.setattr("kingslayer.harness.batch.journal.RunJournal.finish", lambda _: None)

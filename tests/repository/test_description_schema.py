@@ -72,7 +72,7 @@ MISTAKES = {
     "no server": CLIENT,
     "top-level key in a table": f"{SERVER}available = true\n{CLIENT}",
     "key of a library's server": f'{SERVER}command = "x"\n{CLIENT}',
-    "out of range": f"{SERVER}timeout_s = 500\n{CLIENT}",
+    "out of range": f"{SERVER}timeout_s = 5000\n{CLIENT}",
     "unknown key of a step": f'{SERVER}setup = {{ requests = "GET /" }}\n{CLIENT}',
     "unknown facet": f'{SERVER}{CLIENT}[client.locks]\nacquire = "POST /"',
     "unknown method": f'{SERVER}{CLIENT}get = "GET /"',

@@ -118,6 +118,7 @@ class ComposeFile:
             )
             raise UsageError(f"{self.where} has no services", hint)
         self._refuse_sharing()
+        self._refuse_pre_start()
 
     def _check_ignored(self, description: Description, defined: Mapping[str, Service]) -> None:
         """Raise UsageError if `ignore` in [server] lists an unknown service, or one that the description starts."""
@@ -353,6 +354,15 @@ class ComposeFile:
                 what = f"{self.where}: the service {name} uses `volumes_from`, which is not supported"
                 raise UsageError(what, "mount each file as a read-only volume")
         self._refuse_shared_volumes({})
+
+    def _refuse_pre_start(self) -> None:
+        """Raise UsageError for `pre_start`. A service that starts without it may fail, and would be blamed for that."""
+        for name, service in self.used.items():
+            if service.get("pre_start"):
+                raise UsageError(
+                    f"{self.where}: the service {name} has `pre_start`, which kingslayer does not run",
+                    "move these commands into the service's `command`, or into a one-shot service that it depends on",
+                )
 
     def shared(self, counts: Mapping[str, int]) -> dict[tuple[str, ComposeVolume], str]:
         """Return the volumes that a service may write and another container mounts, by (writer, volume).

@@ -13,6 +13,7 @@ from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import Features
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.protocols import Node
+from kingslayer.api.stated_work import StatedWork
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described import templates
 from kingslayer.clusters.systems.described.features import leaves_expiry_open, take_features, with_lazy_expiry
@@ -317,6 +318,10 @@ def _check_roles(description: Description) -> None:
         hint = "add `work_lines` to [server]; the promises to clients need no such key"
         raise UsageError(f"{description.file}: fencing needs to know when a node does the leader's work", hint)
 
+    if description.info.work != StatedWork() and not server.work_lines:
+        what = f"{description.where('server')}: `batch`, `retries`, `buffered` and `shared_jobs` need `work_lines`"
+        raise UsageError(what, "add that key, or remove them")
+
     if description.info.exclusive_s is not None and not has_roles:
         hint = "add [status]; or, without [client], add `leader_lines` and `follower_lines` to [server]"
         raise UsageError(f"{description.file}: exclusive_s needs to know when a node stops leading", hint)
@@ -444,8 +449,12 @@ def _info(document: DescriptionFile, server: ServerTable, client: ClientTable, r
         log_excuses=server.log_excuses,
         leader_lines=server.leader_lines,
         work_lines=server.work_lines,
+        work=StatedWork(
+            batch=server.batch, retries=server.retries, buffered=server.buffered, shared_jobs=server.shared_jobs
+        ),
         fencing=document.fencing,
         stops_by_design=server.stops_by_design,
+        children_may_crash=server.children_may_crash,
         is_described=True,
         # Without these steps a server joins by itself, and a removed one may do so before it has ended.
         keeps_removals=isinstance(document.members, dict) and bool(document.members.keys() & {"announce", "add"}),

@@ -42,7 +42,10 @@ class FaultTable(msgspec.Struct, kw_only=True):
     do: StepOfFault
     """The action. It is repeated only while it certainly does nothing, as when the connection is refused."""
     took: StepOfFault = None
-    """The proof that the action had its effect. It is repeated until it succeeds."""
+    """The proof that the action had its effect. It is repeated until it succeeds.
+
+    After `heal`, it must fail again. Otherwise the heal had no effect, and the run is an error.
+    """
     heal: StepOfFault = None
     """Ends the fault. It is repeated until it succeeds, and also follows a failed action."""
     target: str | list[str] = "one"

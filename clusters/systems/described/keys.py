@@ -15,6 +15,7 @@ from kingslayer.api.system_info import FAILOVER_MAX_S
 from kingslayer.clusters.systems.described.requests import HttpDefaults
 from kingslayer.clusters.systems.described.tables import NAME, VERSION, Step, shape
 
+BOOT_S_MAX: Final = 600
 LEASE_S_MAX: Final = 600
 
 Words = str | list[str]
@@ -63,7 +64,7 @@ class ServerTable(msgspec.Struct, kw_only=True):
     ignore: list[str] = []
     """The compose services that must not run."""
     env: dict[str, str | int] = {}
-    """The server's environment variables."""
+    """The server's environment variables. `HOSTNAME` is the node's host name, unless you set it."""
     files: list[str] = []
     """More paths that nodes must be able to read, and in an exact run also client programs.
 
@@ -90,8 +91,8 @@ class ServerTable(msgspec.Struct, kw_only=True):
 
     Images then start unprivileged. A server that forges packets could get past a partition.
     """
-    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 30.0
-    """The time limit for `ready` and `setup`."""
+    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=BOOT_S_MAX)] = 30.0
+    """The time limit for `ready` and `setup`, up to 600."""
     log_patterns: dict[Annotated[str, msgspec.Meta(min_length=1)], str] = {}
     """More [log lines that are anomalies](workloads.md#a-servers-own-alarms), each with a name and a regular
     expression: `{ corruption = "checksum mismatch" }`. They are tolerated only after a failed system call or damaged
@@ -120,10 +121,24 @@ class ServerTable(msgspec.Struct, kw_only=True):
     Without `[status]` and `follower_lines`, a node leads for as long as it works. The groups `job` and `shard` say
     [what a line is about](../guides/orchestrator.md).
     """
+    batch: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] | None = None
+    """How many jobs a node has claimed, and not finished, at most. An old leader may still start these."""
+    retries: bool | None = None
+    """Whether a successor takes over the jobs of that batch, so that both nodes may start them."""
+    buffered: bool | None = None
+    """Whether a fault may hold back the lines of work that is already done, as when a blocked thread forwards them."""
+    shared_jobs: bool = False
+    """Says that all nodes log the same name for one job. Without `[lease]`, it also says that none of them leads."""
     stops_by_design: bool | list[Annotated[int, msgspec.Meta(ge=0, le=255)]] = False
     """`true` if the server may exit or abort when it notices trouble, or a list of its exit codes for that.
 
     A start script reports SIGILL, SIGBUS, SIGFPE and SIGSEGV as 132, 135, 136 and 139, which only a list excuses.
+    """
+    children_may_crash: list[str] = []
+    """The names of the server's [child processes that may crash](workloads.md#a-servers-own-alarms), such as a job
+    that it runs, or a probe of the CPU.
+
+    A name is what `ps -e` shows, and `*` stands for any text.
     """
 
 
@@ -173,8 +188,8 @@ class ServiceTable(msgspec.Struct, kw_only=True):
     `postgres` has this by default, and so do clusters of `etcd`, `zookeeper`, `consul` and `nats`. With it, `redis` and
     `nats` flush every write.
     """
-    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=120)] = 60.0
-    """The time limit for each of `init`, `ready` and `migrate`."""
+    timeout_s: Annotated[float, msgspec.Meta(gt=0, le=BOOT_S_MAX)] = 60.0
+    """The time limit for each of `init`, `ready` and `migrate`, up to 600."""
 
     @property
     def is_of_compose(self) -> bool:
@@ -234,11 +249,11 @@ class LeaseTable(msgspec.Struct, kw_only=True):
     ttl_s: Annotated[float, msgspec.Meta(gt=0, le=LEASE_S_MAX)]
     """How long the lease lasts.
 
-    The suite measures one takeover, and stops if none comes within three leases and 10 s. `failover_s` replaces that
-    measurement.
+    The suite measures one takeover, and waits three leases and 10 s for it. It tries again once the cluster has
+    settled, and stops if none comes. `failover_s` replaces that measurement.
     """
     job_s: Annotated[float, msgspec.Meta(gt=0, le=FAILOVER_MAX_S)] | None = None
-    """How long a job takes at most. Without it, a successor may retry any job of a leader that a fault has hit."""
+    """How long a job takes at most. It tells whether a successor may retry a job from before the last round."""
     record: Step = None
     """A [step](#steps) that prints one line for each accepted write of the leader's work, with the node's name or
     address. `fencing` is tested only with it, and only on nodes without clients.

@@ -21,6 +21,8 @@ POLL_S = 0.05
 PIECE_BYTES = 1 << 16
 IP_MINTTL = 21
 TTL_MAX = 255
+OPEN_STATES = (1, 2)
+"""TCP_ESTABLISHED and TCP_SYN_SENT."""
 
 
 class Session:
@@ -44,6 +46,13 @@ class Session:
         """
         _, _, retransmits, unanswered_probes = self._client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
         _set_deaf(self._server, is_deaf=bool(retransmits or unanswered_probes))
+
+    def is_open_at_primary(self) -> bool:
+        """Return False if the primary has closed or refused the connection, even if the front has not read that yet."""
+        if self._server.fileno() < 0:
+            return False
+        (state,) = self._server.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)
+        return state in OPEN_STATES
 
     async def silence(self) -> None:
         """Forward nothing more, and let the node hear nothing, as if the machine behind the address had vanished."""
@@ -130,8 +139,12 @@ class Front:
             self._primary = primary
             of_old_primary = self._sessions
             self._sessions = []
+            # A primary that was killed has closed its connections, and the nodes must see that.
+            closed = [session for session in of_old_primary if not session.is_open_at_primary()]
             await asyncio.gather(*(session.silence() for session in of_old_primary))
-            self._silent += of_old_primary
+            for session in closed:
+                session.reset()
+            self._silent += [session for session in of_old_primary if session not in closed]
 
         if silent_connections == "reset":
             for session in self._silent:

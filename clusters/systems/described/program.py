@@ -163,6 +163,8 @@ class _Process(LineProgram):
         self.conversation = Conversation(self.write, self._abort)
         self.conversation.send(open_request)
         self.has_served = False
+        self.failing_since_s: float | None = None
+        self.failed_clients = 0  # how many clients in a row have left it failing
         self._deadline: asyncio.TimerHandle | None = None
 
     def kill_unless_answered(self, within_s: float) -> None:
@@ -223,6 +225,8 @@ class ProgramPool:
         self._loading: dict[_Process, float] = {}
         self._load_s = LOAD_MAX_S
         self._next_probe_s: dict[bytes, float] = {}
+        self._next_replacement_s: dict[bytes, float] = {}
+        self._last_success_s: dict[bytes, float] = {}
 
     async def start(self, command: Command, request: bytes) -> _Process:
         """Wait for a free CPU, start a program, and send it its first request."""
@@ -248,6 +252,33 @@ class ProgramPool:
             # From now on, a program counts as loading for at most twice the fastest start that was seen.
             self._load_s = min(self._load_s, 2 * (time.monotonic() - started_s))
 
+    def note_answer(self, process: _Process, answer: ProgramAnswer) -> None:
+        """Note whether a program has reached its node with an operation."""
+        if answer.type not in ("fail", "info"):
+            process.failing_since_s = None
+            process.failed_clients = 0
+            self._last_success_s[process.open_request] = time.monotonic()
+        elif process.failing_since_s is None:
+            process.failing_since_s = time.monotonic()
+
+    def wants_replaced(self, process: _Process) -> bool:
+        """Return whether a fresh program should take the place of one that failed before and after an `open`.
+
+        That program may ignore `open`, and keep a dead connection. Its node would then seem never to serve again.
+        """
+        if process.failing_since_s is None or process.failed_clients == 0 or process.conversation.is_pending:
+            return False
+        request = process.open_request
+        if self._last_success_s.get(request, 0.0) > process.failing_since_s:  # another program reaches the node
+            return True
+
+        # The node may be down. So only one program at a time pays for a new start.
+        now_s = time.monotonic()
+        if now_s < self._next_replacement_s.get(request, now_s):
+            return False
+        self._next_replacement_s[request] = now_s + LATE_S
+        return True
+
     @property
     def is_full(self) -> bool:
         """Whether IDLE_MAX programs wait."""
@@ -262,6 +293,8 @@ class ProgramPool:
         """Add the program of a closed client. If an operation is pending, limit the time for its answer."""
         # The flag tells the next `open` that the program's last answer belongs to an operation.
         process.has_served = True
+        if process.failing_since_s is not None:
+            process.failed_clients += 1
         self.leave(process, OPEN_S if process.conversation.is_uncertain else IDLE_S)
         if not process.conversation.is_pending:
             return
@@ -372,7 +405,8 @@ class ProgramChannel:
 
         # The next `open` closes the old connection, and a library may then release what the closed client held.
         is_worth_keeping = not (self._may_hold or self._pool.is_full)
-        if self._command.is_reusable and (process.conversation.is_uncertain or is_worth_keeping):
+        may_be_reused = self._command.is_reusable and (process.conversation.is_uncertain or is_worth_keeping)
+        if may_be_reused and not self._pool.wants_replaced(process):
             self._pool.leave_after_use(process)
         else:
             process.kill()  # a graceful shutdown could release a lock without the history recording it
@@ -422,7 +456,9 @@ class ProgramChannel:
         record_exchange("request", line)
         may_have_held = self._may_hold
         self._may_hold = self._facet not in FACETS_WITHOUT_HOLDS
-        answer = await self._process.conversation.ask(line)
+        process = self._process
+        answer = await process.conversation.ask(line)
+        self._pool.note_answer(process, answer)
         record_exchange("answer", answer)
         if answer.type in ("fail", "not_leader"):
             self._may_hold = may_have_held

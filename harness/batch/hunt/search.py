@@ -29,8 +29,8 @@ def search(
 
     At least one run starts; after that, none starts once `is_over()` is true. To save disk space, the folders of valid
     runs and of runs whose faults did not have their intended effect are deleted, unless they have an anomaly. A run
-    that reveals an unsupported fault family is logged, but not recorded. `stalled` gets the length of each run in
-    which the harness or a node stalled.
+    that reveals an unsupported fault family is logged, and recorded only if it has an anomaly. `stalled` gets the
+    length of each run in which the harness or a node stalled.
 
     Raises:
         ClusterError: the first runs were all errors.
@@ -56,7 +56,8 @@ def search(
         has_unsupported_family = hunt_plan.learn(outcome)
         if has_unsupported_family:
             log("  " + (outcome.summary.error or "").partition("\n")[0])
-            return None
+            if not outcome.summary.anomalies:
+                return None
         if stalled and outcome.had_stall():
             stalled(outcome.seconds)
         is_uninteresting = outcome.summary.verdict == "valid" or outcome.summary.cause is Cause.FAULT_MISSED

@@ -14,7 +14,7 @@ from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.results import promises
 from kingslayer.harness.batch.results.omissions import gaps_of, missing_checks
 from kingslayer.harness.batch.results.page import results_page
-from kingslayer.harness.batch.results.results import BatchStatus, Results, counted
+from kingslayer.harness.batch.results.results import BatchStatus, FoundBug, Results, counted
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.limits import cut
@@ -71,7 +71,7 @@ def text(results: Results, items_max: int | None = None) -> str:
 
 def _lines(results: Results, items_max: int | None) -> list[str]:
     by_category = {
-        "NEW": [f"{finding.line()}: {finding.store}" for finding in results.new],
+        "NEW": _new_bugs(results),
         "note": [finding.resemblance for finding in results.new if finding.resemblance],
         "not judged": results.unjudged,
         _TOO_FEW: results.untested,
@@ -83,6 +83,15 @@ def _lines(results: Results, items_max: int | None) -> list[str]:
         "known": [finding.line() for finding in results.known],
     }
     return [headline(results), *listed(by_category, items_max), *case_lines(results)[:items_max]]
+
+
+def new_lines(results: Results) -> list[str]:
+    """Return a line for each new bug."""
+    return [*map(one_line, listed({"NEW": _new_bugs(results)}, None))]
+
+
+def _new_bugs(results: Results) -> list[str]:
+    return [f"{finding.line()}: {finding.store}" for finding in results.new]
 
 
 def case_row(entry: Known) -> str:
@@ -161,7 +170,7 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
     - Otherwise it passes.
 
     A failed or skipped test case shows the first such run, with its command and its folder. A regression case
-    gets a test case if its bug is back, or if it could not be judged.
+    gets a test case if its bug is back, or if it could not be judged. So does another bug that only its runs have.
     """
     suite = Element("testsuite", name="kingslayer")
     groups = {" ".join(row): group for row, group in campaign.by_row(outcomes).items()}
@@ -189,10 +198,20 @@ def junit(results: Results, outcomes: Sequence[Outcome]) -> str:
             case = SubElement(suite, "testcase", classname="case", name=visible(replayed.entry.source))
             SubElement(case, "failure", message=visible(f"back: {replayed.entry.bug}"))
 
+    for finding in _only_beside_cases(results, outcomes):
+        case = SubElement(suite, "testcase", classname="bug", name=visible(finding.title))
+        SubElement(case, "failure", message=visible(finding.line())).text = visible(finding.store)
+
     for name, path in {"tests": "*", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}.items():
         suite.set(name, str(len(suite.findall(path))))
     indent(suite)
     return tostring(suite, encoding="unicode") + "\n"
+
+
+def _only_beside_cases(results: Results, outcomes: Sequence[Outcome]) -> list[FoundBug]:
+    """Return the new bugs that only the runs of regression cases have shown, and that are not those cases' own."""
+    stores = {summary.store or "" for outcome in outcomes for summary in (outcome.summary, *outcome.others)}
+    return [finding for finding in results.new if stores.isdisjoint(finding.stores) and not finding.is_back]
 
 
 def page_of(folder: Path, results: Results, outcomes: Sequence[Outcome]) -> ResultsPage:

@@ -16,7 +16,7 @@ Missing = tuple[str, str, str]
 
 _SEEN: Final = {
     "server ends": "a server exited",
-    "log patterns": "a server logged a panic or a fatal error",
+    "log patterns": "a server logged a panic, or its worker crashed",
     "single leader": "a node's term went back",
     "catch-up": "a replica stayed behind",
     "divergence": "a replica differed or gave no digest",

@@ -34,6 +34,7 @@ def _finding_row(folder: Path, finding: FoundBug, colour: str) -> FindingRow:
     url = campaign.report_link(folder, finding.store)
     if url and finding.anomaly > 1:
         url += f"#anomaly={finding.anomaly}"
+    case = finding.case or ("" if finding.source else finding.whole_case)
     return FindingRow(
         system=f"{finding.name or finding.system} {finding.version}",
         anomaly=ReportLink(finding.kind, colour, url),
@@ -41,8 +42,8 @@ def _finding_row(folder: Path, finding: FoundBug, colour: str) -> FindingRow:
         hits=finding.hits,
         runs=finding.runs,
         note=finding.note or finding.resemblance or finding.example,
-        source=os.path.basename(finding.case) or finding.source,
-        source_url=campaign.file_link(folder, Path(finding.case)),
+        source=os.path.basename(case) or finding.source,
+        source_url=campaign.file_link(folder, Path(case)),
     )
 
 

@@ -18,12 +18,13 @@ from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.results.omissions import excused
 from kingslayer.harness.batch.sessions.record import Replayed
 from kingslayer.harness.batch.unshrunk import Tried
+from kingslayer.harness.batch.written_cases import WrittenCase
 from kingslayer.harness.findings.chances import could_show
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.published import resemblance
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 from kingslayer.history.kinds import about
-from kingslayer.history.verdict import EXIT_CODES, WORST_FIRST
+from kingslayer.history.verdict import EXIT_CODES
 from kingslayer.options.limits import cut
 from kingslayer.reports.failure import shrink_command
 from kingslayer.reports.words import amount
@@ -65,6 +66,8 @@ class FoundBug(Known, frozen=True, kw_only=True):
         name: what a description calls the system, if not by the name of its file.
         excused: the number of reported anomalies that its mark has excused.
         case: the file of the case to which the batch has shrunk it.
+        whole_case: the file of the case that repeats one of its runs, if it has no shrunk case.
+        is_back: it is the own bug of a regression case, and no other run has shown it.
         repeated_by: repeats the test that directed the run of the first occurrence, if one did.
     """
 
@@ -77,6 +80,8 @@ class FoundBug(Known, frozen=True, kw_only=True):
     name: str = ""
     excused: int = 0
     case: str = ""
+    whole_case: str = ""
+    is_back: bool = False
     repeated_by: str = ""
 
     @property
@@ -178,12 +183,10 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def strict_exit_code(self) -> int:
-        """The exit code of a campaign from flags. It also fails for a known bug, and for a single unjudged run."""
-        if self.new or "invalid" in self.verdicts:
-            return _CODE_OF_STATUS[BatchStatus.FAILED]
-        worst = next((verdict for verdict in WORST_FIRST if verdict in self.verdicts), "valid")
-        if self.is_finished and worst != "valid":
-            return EXIT_CODES[worst]
+        """The exit code of a campaign from flags. It also fails for a single unjudged run."""
+        unjudged = [verdict for verdict in ("error", "unknown") if verdict in self.verdicts]
+        if unjudged and self.is_finished and not self.new:
+            return EXIT_CODES[unjudged[0]]
         return self.exit_code
 
 
@@ -198,6 +201,7 @@ def results_of(
     untested: Iterable[str],
     replayed: Sequence[Replayed],
     tried: Sequence[Tried],
+    written: Sequence[WrittenCase] = (),
     uncounted: Sequence[Outcome] = (),
     known_file: str = "",
 ) -> Results:
@@ -205,6 +209,7 @@ def results_of(
 
     Args:
         verdicts: the label under which each outcome is counted.
+        written: the cases in the folder of the batch.
         uncounted: further runs, which only add to the bugs and their rates.
     """
     new, appeared, absent = sort_findings([*outcomes, *uncounted], sightings, known)
@@ -213,7 +218,7 @@ def results_of(
         minutes=round(seconds / 60, 1),
         verdicts=dict(Counter(verdicts).most_common()),
         known_file=known_file,
-        new=[replace(finding, case=_shrunk_case(finding, tried)) for finding in new],
+        new=[_with_case(finding, tried, written) for finding in new],
         known=appeared,
         absent=absent,
         untested=sorted(untested),
@@ -235,6 +240,14 @@ def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> li
     unfixed_on_some_build = {result.entry.source for result in replayed if not result.seems_fixed}
     unseen = [result for result in replayed if result.entry.source not in seen_cases]
     return [result for result in unseen if not (result.seems_fixed and result.entry.source in unfixed_on_some_build)]
+
+
+def _with_case(finding: FoundBug, tried: Sequence[Tried], written: Sequence[WrittenCase]) -> FoundBug:
+    """Return a new bug with the file of its shrunk case, or else of the case that was written when it appeared."""
+    if shrunk := _shrunk_case(finding, tried):
+        return replace(finding, case=shrunk)
+    files = (case.file for case in written if finding.bug and case.is_of(finding.bug, finding.stores))
+    return replace(finding, whole_case=next(files, ""))
 
 
 def _shrunk_case(finding: FoundBug, tried: Sequence[Tried]) -> str:
@@ -287,7 +300,7 @@ def sort_findings(
     absent = []
     for entry in known:
         relevant_runs = [outcome for outcome in outcomes if could_show(entry, outcome.config, outcome.summary)]
-        if relevant_runs and not any(sighting.known == entry for sighting in sightings):
+        if relevant_runs and not any(entry in (sighting.known, sighting.too_wide) for sighting in sightings):
             tested = replace(entry, version=relevant_runs[0].config.version)
             absent.append(FoundBug(**asdict(tested), runs=len(relevant_runs), name=relevant_runs[0].name))
     return new, appeared, absent
@@ -310,6 +323,8 @@ def _finding(entry: Known, group: SightedBug, outcomes: Sequence[Outcome]) -> Fo
     text = example.anomaly.summary
     if not example.summary.faults and any(sighting.summary.faults for sighting in group.sightings):
         text = WITHOUT_FAULTS + text
+    if example.why_unexcused:
+        text += f". {example.why_unexcused}"
     return FoundBug(
         **asdict(replace(entry, replay=Outcome(example.config, example.summary).command())),
         name=hits[0].name,

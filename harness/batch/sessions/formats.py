@@ -76,7 +76,7 @@ def page_of(folder: Path, overview: Overview) -> ResultsPage:
         banner=banner,
         failures={cause: [_row(folder, test) for test in tests] for cause, tests in overview.failures.items()},
         situations=situation_rows(overview),
-        untested=[*_undescribed(overview), *unreached(overview)],
+        untested=[*_undescribed(overview), *map(Untested._make, overview.unperformed().items()), *unreached(overview)],
         by_design=overview.by_design,
         legend=_LEGEND,
         row_title="injected",
@@ -123,7 +123,6 @@ def _finding_lines(overview: Overview) -> list[str]:
     """Return the headline, and the lines that need attention."""
     results = overview.results
     by_category = {
-        "found": [finding.line() for finding in results.new],
         "failed": [f"{amount(len(tests), 'test')}: {cause}" for cause, tests in overview.failures.items()],
         "not tested": results.hindered,
         "known": [finding.line() for finding in results.known],
@@ -132,7 +131,8 @@ def _finding_lines(overview: Overview) -> list[str]:
         "not reached": [f"{what}: {change}" for what, change in unreached(overview)],
     }
     headline = f"{overview.status[0].capitalize()}. {overview.headline()}"
-    summary = [headline, *night.listed(by_category, night.CHAT_ITEMS_MAX)]
+    found = [f"found: {finding.line()}" for finding in results.new]  # no limit may hide a new bug
+    summary = [headline, *found, *night.listed(by_category, night.CHAT_ITEMS_MAX)]
     return [one_line(cut(line, _LINE_CHARS_MAX)) for line in summary]
 
 
@@ -142,11 +142,13 @@ def _coverage_lines(overview: Overview, *, is_short: bool = False) -> list[str]:
     by_category = {
         "tested": [overview.evidence()] if overview.judged else [],
         "changes of leader": [overview.leaders()] if overview.leaders() and not is_short else [],
+        "hit at the lease": overview.lease_requests(),
         "unknown outcomes": [] if is_short else overview.errors_without_fault(),
         "allowed by a fault or by the description": [results.excused] if results.excused else [],
     }
     summary = night.listed(by_category, night.CHAT_ITEMS_MAX)
     advice = [f"not tested: {what}: {change}" for what, change in _undescribed(overview) if overview.judged]
+    advice += [f"not performed: {what}: {change}" for what, change in overview.unperformed().items()]
     advice += [*(replayed.advice() for replayed in overview.results.replayed), overview.by_design]
     return [*(one_line(cut(line, _LINE_CHARS_MAX)) for line in summary), *map(one_line, filter(None, advice))]
 

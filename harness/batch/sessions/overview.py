@@ -9,16 +9,24 @@ from typing import Final, get_args
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from kingslayer.checkers.every_run.statements import HIT, HIT_BY, SEEN
+from kingslayer.checkers.every_run.statements import AT_LEASE, HIT, HIT_BY, SEEN
 from kingslayer.contract.blame import advice
+from kingslayer.harness.batch.hindrance import hindered
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.results.omissions import Missing, gaps_of, missing_checks
 from kingslayer.harness.batch.results.promises import standings_of
 from kingslayer.harness.batch.results.results import BatchStatus, FoundBug, counted, results_of
-from kingslayer.harness.batch.sessions.record import DESELECTED, PytestOutcome, RecordedRun, RecordedTest, SessionRecord
+from kingslayer.harness.batch.sessions.record import (
+    DESELECTED,
+    FURTHER_SEEDS,
+    SWARM_RUNS,
+    PytestOutcome,
+    RecordedRun,
+    RecordedTest,
+    SessionRecord,
+)
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import BugSighting
-from kingslayer.harness.subjects.cluster.judging.reached import NEW_LEADERS
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.primitives.primitive import Trait
@@ -26,6 +34,7 @@ from kingslayer.primitives.registry import workloads_with
 from kingslayer.promises.cluster import AVAILABILITY, FAILOVER
 from kingslayer.promises.row import Promise
 from kingslayer.promises.standing import PromiseState, Standing
+from kingslayer.promises.store_situations import NEW_LEADERS
 from kingslayer.reports.words import amount
 from kingslayer.workloads import suite
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
@@ -74,7 +83,8 @@ class Overview:
         self._marked = {name for entry in known if entry.bug for name in entry.bug.promises}
         # Only a user's system can withdraw promises with `without`.
         declarable = [seen for seen in sightings if not seen.known and seen.summary.withdrawn is not UNSET]
-        self.by_design = advice(seen.charge for seen in declarable)
+        can_shrink = not all(seen.summary.repeated_by for seen in declarable)
+        self.by_design = advice((seen.charge for seen in declarable), can_shrink=can_shrink)
 
         has_tested = self.judged or any(test.state == "passed" for test in self.cases)
         results = results_of(
@@ -87,9 +97,12 @@ class Overview:
             untested=() if has_tested else {record.system for record in records},
             replayed=[test.replayed for test in self.cases if test.replayed],
             tried=[tried for record in records for tried in record.tried],
+            written=[case for record in records for case in record.written or ()],
         )
         new = sorted(map(self._with_case, results.new), key=lambda finding: -finding.hits)
-        self.results = replace(results, new=new)
+        # A regression case ends at its own bug by design.
+        of_search = [run.outcome for test, run in self.runs if not test.is_regression_case]
+        self.results = replace(results, new=new, hindered=hindered(of_search, sightings))
 
         self.failures: dict[str, list[RecordedTest]] = {}
         for test in self.cases:
@@ -199,6 +212,11 @@ class Overview:
         seen = amount(max_counts[SEEN], "distinct database statement")
         return f", {seen} seen (hit: {', '.join(hits) or max_counts[HIT]})"
 
+    def lease_requests(self) -> list[str]:
+        """Return the statements that the key of the lease has matched, by the first run whose faults hit any."""
+        lists = (check.why for outcome in self.outcomes for check in outcome.summary.checks if check.name == AT_LEASE)
+        return [*lists][:1]
+
     def leaders(self) -> str:
         """Return a phrase that counts by workload the changes of leader in scenarios, such as "lock 12, register 9"."""
         counts = Counter[str]()
@@ -219,6 +237,14 @@ class Overview:
             elif record.exit_code and not evaded and not any(test.state == "failed" for test in record.cases):
                 remarks.append(f"No test failed, but pytest ended with exit code {record.exit_code}. See its output.")
         return [*dict.fromkeys(remarks)]
+
+    def unperformed(self) -> dict[str, str]:
+        """Return the user's own faults and actions that the judged runs have not performed, each with a reason."""
+        if not self.judged:
+            return {}
+        faults = [fault for outcome in self.judged for fault in outcome.summary.faults]
+        performed = {fault.action or fault.kind for fault in faults if fault.verified or fault.is_done}
+        return {name: why for record in self.records for name, why in record.scope.own.items() if name not in performed}
 
     def errors_without_fault(self) -> list[str]:
         """Return sentences about the errors that clients got before any fault. They break no promise."""
@@ -252,12 +278,18 @@ class Overview:
 def state_of(case: RecordedTest, run: RecordedRun) -> str:
     """Return a run's verdict, or a milder label if the run is invalid but does not fail its test.
 
-    The label is "known" for a documented bug, and "expected" if the test passed or xfailed anyway.
+    The label is "known" for a documented bug, and "expected" if the test has caught the anomaly, or if pytest's xfail
+    covers what the test itself has found.
     """
     if run.is_known:
         return "known"
     verdict = run.outcome.summary.verdict
-    return "expected" if verdict == "invalid" and case.state in ("passed", "xfailed") else verdict
+    # A test of many runs catches no anomaly. It passes despite one only if a signal has ended it before its report.
+    is_cut_short = case.id in (FURTHER_SEEDS, SWARM_RUNS) and case.state == "passed"
+    # A skipped test of the suite may have a run that it never looked at. A user's test has seen each of its runs.
+    has_skipped_itself = case.state == "skipped" and short_id(case) == case.id
+    has_caught = case.state in ("passed", "xfailed") or has_skipped_itself
+    return "expected" if verdict == "invalid" and has_caught and not (run.is_unreported or is_cut_short) else verdict
 
 
 def label_of(case: RecordedTest, run: RecordedRun) -> str:
@@ -305,10 +337,10 @@ def _reached_scenarios(runs: Iterable[RecordedRun]) -> set[str]:
 def _sightings(test: RecordedTest, run: RecordedRun, known: Sequence[Known]) -> list[BugSighting]:
     """Return the anomalies of a run, each with what excused it in its test."""
     config = run.outcome.config
-    sightings = run.outcome.sightings(known, with_published=True)
+    sightings = run.outcome.sightings([*test.marks, *known], with_published=True)
     if test.replayed and (bug := test.replayed.entry.bug):
         open_case = test.replayed.entry if test.replayed.known_line else None
-        return [sighting._replace(known=open_case) if sighting.shows(bug) else sighting for sighting in sightings]
+        return [sighting.as_bug_of(open_case) if sighting.shows(bug) else sighting for sighting in sightings]
 
     state = state_of(test, run)
     if state != "invalid":

@@ -17,6 +17,7 @@ from kingslayer.harness.batch.journal import RUNS, JournalLine, in_store, lines_
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import CaseResult, Repetition
 from kingslayer.harness.batch.unshrunk import CASES, Tried
+from kingslayer.harness.batch.written_cases import WrittenCase, written_in
 from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run import stored_paths
@@ -30,6 +31,8 @@ RECORD: Final = "session.json"
 PREFIX: Final = "session-"
 LATEST: Final = "latest-session"
 FURTHER_SEEDS: Final = f"{suite.__name__}::test_further_seeds"
+SWARM_RUNS: Final = f"{suite.__name__}::test_swarm_runs"
+_UNREPORTED_CASES: Final = "regression cases"
 DESELECTED: Final = "deselected, or left to another shard"
 UNREACHED: Final = "the session ended before the test was done"
 
@@ -37,11 +40,17 @@ PytestOutcome = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
 
 class RecordedRun(msgspec.Struct, frozen=True):
-    """One workload run within a pytest test. `is_known` is true if all its anomalies are documented bugs."""
+    """One workload run within a pytest test.
+
+    Attributes:
+        is_known: all its anomalies are documented bugs.
+        is_unreported: only the journal has it, so how its test has ended says nothing about it.
+    """
 
     outcome: Outcome
     is_scenario: bool = False
     is_known: bool = False
+    is_unreported: bool = False
 
 
 class Replayed(msgspec.Struct, frozen=True):
@@ -81,19 +90,31 @@ class Replayed(msgspec.Struct, frozen=True):
 
 
 class RecordedTest(msgspec.Struct, frozen=True):
-    """A test that uses the cluster, or any test that failed. `why` is the message of its failure or skip."""
+    """A test that uses the cluster, or any test that failed.
+
+    Attributes:
+        why: the message of its failure or skip.
+        marks: the anomalies that it names with `expect_anomaly`.
+    """
 
     id: str
     state: PytestOutcome
     why: str = ""
     runs: tuple[RecordedRun, ...] = ()
     replayed: Replayed | None = None
+    marks: tuple[Known, ...] = ()
+
+    @property
+    def is_regression_case(self) -> bool:
+        """Whether its runs are those of regression cases."""
+        return self.replayed is not None or self.id == _UNREPORTED_CASES
 
 
 class Scope(msgspec.Struct, frozen=True):
     """The suite's workloads, fault families and scenarios, each mapped to why it cannot run, or to "" if it can.
 
     `untested` has what a description keeps the suite from testing, each with the change that would let it.
+    `own` has the user's own faults and actions, each with what to say if no run performs it.
     """
 
     workloads: dict[str, str] = {}
@@ -101,6 +122,7 @@ class Scope(msgspec.Struct, frozen=True):
     scenarios: dict[str, str] = {}
     additions: tuple[Addition, ...] = ()
     untested: dict[str, str] = {}
+    own: dict[str, str] = {}
 
 
 class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,6 +139,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
         known: the open cases, and the entries of known.toml.
         tried: the results of shrinking the new bugs.
         cut: for how many tests of the short suite the budget left no time.
+        written: the cases in the session's folder. They are not stored here: `read_record` looks for them.
     """
 
     system: str
@@ -132,6 +155,7 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
     known: tuple[Known, ...] = ()
     tried: tuple[Tried, ...] = ()
     cut: int = 0
+    written: tuple[WrittenCase, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 def sessions_in(path: Path) -> list[Path]:
@@ -178,6 +202,7 @@ def read_record(folder: Path) -> SessionRecord:
         with RunFolder(folder).open(RECORD) as file:
             record = decoded(file.read(), SessionRecord, folder / RECORD)
         record = replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
+        record = replace(record, written=tuple(written_in(folder)))
         if not (folder / RUNS).exists():
             return record
         with RunFolder(folder).open(RUNS) as file:
@@ -221,7 +246,7 @@ def _identity(outcome: Outcome) -> tuple[str | None, int, str]:
 def _test_of(line: JournalLine) -> str:
     """Return the id of the test that would have reported a run."""
     if line.case:
-        return "regression cases"
+        return _UNREPORTED_CASES
     seed_offset, _, test = line.label.partition(" ")
     return test if seed_offset == "0" else FURTHER_SEEDS
 
@@ -232,4 +257,4 @@ def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_suite: boo
     is_scenario = any(name in scenarios.FILES for name in outcome.config.nemesis)
     if is_of_suite and record.system != outcome.config.system_and_version():
         outcome = replace(outcome, name=record.system)
-    return RecordedRun(outcome, is_scenario, is_known)
+    return RecordedRun(outcome, is_scenario, is_known, is_unreported=True)

@@ -7,7 +7,7 @@ from collections import Counter
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import SessionRecord
 from kingslayer.harness.batch.suite.entry import UNFIT
-from kingslayer.harness.subjects.cluster.driving.scenario import NO_LEASE, STATELESS
+from kingslayer.harness.subjects.cluster.driving.scenario import NO_LEASE, STATELESS, UNREADABLE_STORE
 from kingslayer.promises import store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
@@ -50,15 +50,28 @@ def _row(situation: Situation, record: SessionRecord, overview: Overview) -> Sit
     if counts.total():
         return SituationRow(situation.sentence, reached=dict((+counts).most_common()))
 
+    still_needs = situation.still_needs(_counted(record.system, overview))
     unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
         needs = f"the fault `{situation.family}` ({why})"
     elif any(test.why.endswith(NO_LEASE) for test in unfinished):
         needs = NO_LEASE.removeprefix("it needs ")
+    elif any(test.why.endswith(UNREADABLE_STORE) for test in unfinished):
+        needs = UNREADABLE_STORE.removeprefix("it needs ")
     elif situation in store_situations.ROWS and all(test.why.startswith(UNFIT) for test in unfinished):
-        needs = situation.needs
+        needs = still_needs
     elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):
-        needs = f"{situation.needs}; or another seed"
+        needs = f"{still_needs}; or another seed"
     else:
         needs = f"a judged run of {situation.scenario}" + (f" ({unfinished[0].why})" if unfinished else "")
     return SituationRow(situation.sentence, needs=needs)
+
+
+def _counted(system: str, overview: Overview) -> Counter[str]:
+    """Return the sums of all counts in a system's runs, also in those without a verdict."""
+    counted = Counter[str]()
+    for outcome in overview.outcomes:
+        if outcome.combination[0] == system:
+            for check in outcome.summary.checks:
+                counted.update(check.counts)
+    return counted

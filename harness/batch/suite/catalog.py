@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from kingslayer import nemesis, workloads
+from kingslayer.api.capabilities import actions_of
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.suite import mixes
-from kingslayer.harness.batch.suite.entry import UNFIT, Function, SuiteTest
+from kingslayer.harness.batch.suite.entry import OWN_FAULTS, UNFIT, Function, SuiteTest
+from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import resized
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
@@ -22,8 +25,11 @@ from kingslayer.harness.subjects.cluster.driving.scenario import (
 from kingslayer.harness.subjects.cluster.session import Session, workloads_for_bug
 from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.nemesis import scenarios
+from kingslayer.nemesis.families.admin import ACTIONS
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import CYCLES
+
+ADMIN: Final = "admin"
 
 
 class Catalog:
@@ -78,6 +84,17 @@ class Catalog:
             {name: mixes.mixes(self.workloads, self._families, seed_of(name))[name] for name in self.workloads}
         )
 
+    def of_own_faults(self) -> list[SuiteTest]:
+        """Return the test of the user's own faults and actions, if there are any that the system survives."""
+        if not (self.workloads and self.has_scenarios):
+            return []
+
+        families = [name for name in self._families if nemesis.FAMILIES[name].is_own]
+        if own_actions(self.system) and ADMIN not in unmixed(self.system, self.impossible):
+            # Only a restart shows whether a snapshot or a compaction has kept the state.
+            families += [ADMIN, *(name for name in self._families if name == "kill")]
+        return _tests_of({OWN_FAULTS: (self.workloads[0], ",".join(families))} if families else {})
+
     def of_remaining_families(self, *, has_own_state: bool) -> list[SuiteTest]:
         """Return tests for the applicable fault families that no other test injects."""
         if not (self.workloads and self.has_scenarios):
@@ -131,6 +148,11 @@ class Catalog:
             elif workload in self.workloads:
                 workload_by_case[case] = workload
         return [SuiteTest(Function.SCENARIO, case, workload, name) for case, workload in workload_by_case.items()]
+
+
+def own_actions(system: System) -> list[str]:
+    """Return the actions of a user's system that the fault `admin` can perform."""
+    return [name for name in ACTIONS if name in actions_of(system)] if is_users(system) else []
 
 
 def _tests_of(cases: mixes.Cases) -> list[SuiteTest]:

@@ -10,6 +10,8 @@ from kingslayer.workloads import suite
 UNFIT: Final = "the scenario does not fit"
 SWARM: Final = "swarm"
 """The scenario of the swarm runs: dense faults of a random subset of all families."""
+OWN_FAULTS: Final = "own-faults"
+"""The name of the test that injects the user's own faults, and performs the system's actions."""
 LEFT: Final = "left to the full suite, which --cluster-full runs; other seeds also choose other tests"
 
 

@@ -111,6 +111,7 @@ def plan_suite(catalog: Catalog, options: SuiteOptions) -> SuitePlan:
         *catalog.scripted(Function.LIFE_CYCLES),
         *catalog.scripted(Function.RACES),
         *catalog.mixed(lambda name: options.draw_of(f"{Function.WORKLOAD.id}[{name}]").seed),
+        *catalog.of_own_faults(),
         *catalog.of_remaining_families(has_own_state=options.has_own_state),
         *catalog.of_scenarios(options.selection, has_own_state=options.has_own_state),
     ]

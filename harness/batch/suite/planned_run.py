@@ -12,6 +12,7 @@ from typing import Any, Final, Self
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.checkers.every_run.progress import GaveUp
 from kingslayer.harness.batch.least_evidence import FurtherRun
 from kingslayer.harness.batch.suite.defaults import RunDefaults
 from kingslayer.harness.batch.suite.entry import Function, SuiteTest
@@ -19,6 +20,9 @@ from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, with_opti
 from kingslayer.harness.subjects.cluster.driving.scenario import suited, with_small
 from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.causes import Cause
+from kingslayer.history.history import History
+from kingslayer.history.op import FINAL, RUN, WAIT
+from kingslayer.history.stalls import stalls
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
 from kingslayer.options.conditions import CONDITIONS, FEW, OF_SCENARIO
@@ -66,12 +70,14 @@ class PlannedRun(msgspec.Struct, frozen=True):
         """Its test and its seed offset. A second attempt has those of the first."""
         return FurtherRun(self.test.id, self.seed_offset)
 
-    def has_missed(self, cause: Cause | None) -> bool:
+    def has_missed(self, cause: Cause | None, history: History | None = None) -> bool:
         """Return whether a run that could not be judged for this cause skips its test, instead of failing it.
 
-        A drawn load under dense faults may leave a correct server no time for one kind of operation.
+        A drawn load under dense faults may leave a correct server no time for one kind of operation. That does not
+        excuse a cluster that stays silent when the faults are healed.
         """
-        is_starved = bool(self.drawn) and cause is Cause.TOO_FEW_OPERATIONS
+        has_hung = history is not None and _has_hung(history)
+        is_starved = bool(self.drawn) and cause is Cause.TOO_FEW_OPERATIONS and not has_hung
         return self.may_miss and (cause is Cause.FAULT_MISSED or is_starved)
 
     def second_attempt(self) -> Self | None:
@@ -90,6 +96,17 @@ class PlannedRun(msgspec.Struct, frozen=True):
             adapts=tuple(key for key in config.adapts if key != "time_limit"),
         )
         return replace(self, config=longer, is_retry=True)
+
+
+def _has_hung(history: History) -> bool:
+    """Return whether a run has waited in vain for its healed cluster, without any sign of a busy machine."""
+    events = [op for op in history.non_client_events if op.process == RUN]
+    waits = [history.value(op, GaveUp) for op in events if op.f == WAIT]
+    if stalls(history) or any(wait.machine for wait in waits):
+        return False
+    last_phases = (op.value for op in events if (op.f, op.type) == (FINAL, "ok"))
+    is_cut_off = any(isinstance(value, dict) and value.get("cut_off") for value in last_phases)
+    return bool(waits) or is_cut_off
 
 
 def plan_call(test: SuiteTest, defaults: RunDefaults, values: Mapping[str, Any], script_length: int) -> PlannedRun:

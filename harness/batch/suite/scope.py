@@ -11,6 +11,7 @@ from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.harness.batch.sessions.record import Scope
+from kingslayer.harness.batch.suite.catalog import ADMIN, own_actions
 from kingslayer.harness.batch.suite.takeovers import lacks
 from kingslayer.harness.subjects.cluster.driving.scenario import (
     DISK_FAULTS,
@@ -78,7 +79,19 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
         scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
         untested=_untested(system, nodes) if nodes and info_of(system).is_described else {},
+        own=_own(system, reasons),
     )
+
+
+def _own(system: System, reasons: Mapping[str, str]) -> dict[str, str]:
+    """Return the user's own faults and actions, each with why it cannot be performed here, or else how it can."""
+    actions = own_actions(system)
+    own = {}
+    for name in (*actions, *(name for name, family in FAMILIES.items() if family.is_own)):
+        # A description's action is also a fault under its own name, but the suite performs it through `admin`.
+        reason = reasons.get(ADMIN if name in actions else name)
+        own[name] = reason or f"add --cluster-nemesis={name if name in FAMILIES else ADMIN}"
+    return own
 
 
 def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:

@@ -1,8 +1,9 @@
 """Chooses the tests of the short suite.
 
-It always has the life cycles of holds, the test of `watch`, and each scenario with the workloads that its `short_suite`
-names. The scenarios of promises come next, such as `leader-stays-dead` if the system promises failovers. The seed fills
-the remaining places, first with workloads that have met no fault, and then with scenarios that have not run.
+It always has the life cycles of holds, the tests of `watch` and of the user's own faults and actions, and each scenario
+with the workloads that its `short_suite` names. The scenarios of promises come next, such as `leader-stays-dead` if the
+system promises failovers. The seed fills the remaining places, first with workloads that have met no fault, and then
+with scenarios that have not run.
 
 A *general store* is a built-in system, or one with watches, ranges or transactions. Its holds are ordinary keys, so it
 gets races, crowds, `restarts` and two of the walks only in the full suite.
@@ -14,7 +15,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
-from kingslayer.harness.batch.suite.entry import SWARM, Function, SuiteTest
+from kingslayer.harness.batch.suite.entry import OWN_FAULTS, SWARM, Function, SuiteTest
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.primitives.primitive import Trait
@@ -41,8 +42,8 @@ TESTS: Final = 16
 FREE_PLACES_MIN: Final = 2
 """The places besides the fixed tests, even if those fill the suite."""
 _WALK: Final = "quorum-walk"
-ALWAYS: Final = ("watch",)
-"""The workloads whose own test is in each short suite. A watch sees each revision, which no other workload does."""
+ALWAYS: Final = ("watch", OWN_FAULTS)
+"""The tests under random faults that are in each short suite. A watch sees each revision, as no other workload does."""
 REPLACES: Final = {
     "statement-fails": ("commit-answer-lost",),
     "statement-hangs": ("pause-between-queries",),

@@ -55,15 +55,20 @@ def _scenarios_that_need_lease(system: System, nodes: int) -> list[str]:
     return [name for name, why in reasons.items() if why == NO_LEASE]
 
 
-def forecast(system: System, runs: Sequence[RunConfig], impossible: Mapping[str, str]) -> str:
-    """Return a sentence about the time that these runs will take, if the stated lease is long; otherwise ""."""
+def planned_lengths_s(system: System, runs: Sequence[RunConfig], impossible: Mapping[str, str]) -> list[float]:
+    """Return how long each of these runs will take, if the stated lease is long; otherwise nothing."""
     lease = info_of(system).lease
-    if lease is None or lease.ttl_s < LONG_S or not runs:
-        return ""
+    if lease is None or lease.ttl_s < LONG_S:
+        return []
+    return [_length_s(system, config, impossible, lease.ttl_s) for config in runs]
 
-    lengths_s = [_length_s(system, config, impossible, lease.ttl_s) for config in runs]
+
+def forecast(lengths_s: Sequence[float]) -> str:
+    """Return a sentence about the time that runs of these lengths will take; "" if there are none."""
+    if not lengths_s:
+        return ""
     return (
-        f"with a lease of {lease.ttl_s:g} s, expect about {_minutes(sum(lengths_s))} for {amount(len(runs), 'test')} "
+        f"with this lease, expect about {_minutes(sum(lengths_s))} for {amount(len(lengths_s), 'test')} "
         f"on one cluster, and no less than {_minutes(max(lengths_s))} on several. "
         "With --cluster-budget, the most valuable takeovers come first"
     )

@@ -43,8 +43,7 @@ class EngineSandbox(Sandbox):
         self._image = image.ensure()
 
     def announce(self, paths: Sequence[Path], parts: Collection[str]) -> None:
-        if rights := docker.rights_in_words(paths, parts):
-            _say_once(f"the nodes' containers get these extra capabilities: {rights}")
+        _say_once(f"the nodes' containers get these extra capabilities: {docker.rights_in_words(paths, parts)}")
 
     @asynccontextmanager
     async def started(self, job: SandboxJob) -> AsyncIterator[Program]:

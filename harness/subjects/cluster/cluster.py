@@ -95,6 +95,7 @@ class Cluster:
         outage: a message that names a shared service that has crashed since the boot; "" if none has.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
         guessed_leader: the presumed leader, if nodes report no status; see leader_guess.py.
+        watches_lease: whether the relays list the requests since the boot that contain the key of the lease.
         log_ends: by (node, log), the size of the log at each restart, with the event loop's time of that restart.
         mistakes: the `why_silent` messages that were caused by a bug in the user's `ready` method.
         separates_keys: whether several workloads use the cluster at once.
@@ -116,6 +117,7 @@ class Cluster:
         self.guessed_leader: str | None = None
         self.traffic = Traffic()
         self.separates_keys = False
+        self.watches_lease = False
         self.mistakes: set[str] = set()
         self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
         self._hosts = Hosts()
@@ -203,6 +205,12 @@ class Cluster:
         for relay in relays:
             # An empty list removes the relay that an earlier run has left.
             await relay.relay([node.ip for node in self.nodes.values() if relays_statements])
+
+        # A node may name its lease only once, at its start, as when it waits for an advisory lock.
+        self.watches_lease = bool(relays) and relays_statements and self.topology.can_aim_at_lease
+        if self.watches_lease and self.info.lease:
+            for relay in relays:
+                await relay.arm("", (), None, hold_s=0.0, leaves_open=False, naming=self.info.lease.key)
 
         await self._boot_system()
         if is_users(self.system):

@@ -5,6 +5,7 @@ A measurement that leaves traces is followed by a new boot, so that the history 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
@@ -14,8 +15,9 @@ from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import unless
+from kingslayer.harness.subjects.cluster.boot_crashes import CrashedAtBoot, crashes_in_boot
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.driving import rounds, takeover
+from kingslayer.harness.subjects.cluster.driving import lease_key, rounds, takeover
 from kingslayer.harness.subjects.cluster.driving.aim import Aim
 from kingslayer.harness.subjects.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.subjects.cluster.driving.failover import measure_failover
@@ -89,6 +91,8 @@ class Measuring:
     async def measure(self, holds: Holds) -> Measurements:
         """Find the leader, and measure how long its replacement takes if the run's faults depend on that."""
         await self._find_leader()
+        if self._cluster.watches_lease:
+            await unless(self._run.stop, lease_key.show_matches(self._cluster, self._run.observer.phase))
         if self._cluster.topology.is_orchestrator:
             found_takeover = await self._find_takeover()
             failover_s = None
@@ -125,15 +129,23 @@ class Measuring:
 
         async def measure() -> Takeover:
             run.observer.phase("measuring how long a takeover takes")
-            return await takeover.measure(cluster, self.aim.guess, run.folder.path, self._asked.omitted)
+            measured = await takeover.measure(cluster, self.aim.guess, run.folder.path, self._asked.omitted)
+            if sentence := measured.sentence(cluster.info.lease):
+                run.observer.phase(sentence)
+            return measured
 
         if not found.seconds:
             found = await unless(run.stop, takeover.once_in_session(self._asked.config, cluster, measure))
         if found.waited_in_vain_s:
+            await logs.fetch_logs(cluster, run.folder, None, run.observer.warn)
+            run.observer.warn(f"the logs of the nodes are in {run.folder.path / NODES}")
             raise takeover.NoTakeover(found.waited_in_vain_s, cluster.info.lease)
         if (run.folder.path / takeover.HISTORY).exists():
             await self._boot_anew()
             await self._find_leader()
+        if found.settle_s:
+            run.observer.phase(f"waiting {found.settle_s:g} s, until a standby can take over")
+            await unless(run.stop, asyncio.sleep(found.settle_s))
         if found.advice:
             run.observer.warn(found.advice)
         return found
@@ -178,6 +190,7 @@ class Measuring:
         folder = run.folder
         warn = run.observer.warn
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")
+        begin_s = now_s()
         try:
             trial_only_facets = {*config.trial_facets} - {*self._facets}
             if trial_only_facets:  # facets may share keys, so the run needs a new boot
@@ -188,9 +201,11 @@ class Measuring:
                 relays_statements="statement" in self._families,
             )
             await unless(run.stop, boot)
-        except (ClusterError, ContractError):
+        except (ClusterError, ContractError) as error:
             await logs.fetch_logs(cluster, folder, None, warn)
             await node_checks.tell_ends(cluster, warn)
             warn(f"the boot failed; the logs of the nodes are in {folder.path / NODES}")
             await cluster.check_programs()
+            if crashes := await crashes_in_boot(cluster, begin_s):
+                raise CrashedAtBoot(error, crashes, folder.path / NODES) from error
             raise

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import Topology
-from kingslayer.checkers.elections.work import TURNS
+from kingslayer.checkers.elections.late_work import TURNS
 from kingslayer.checkers.elections.work_log import SESSION_NOTICE_NS
 from kingslayer.checkers.every_run.serving import outage_bound_s
 from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, failover_timeout_s
@@ -58,6 +58,8 @@ With a shorter interval, faults hit a cluster that is still recovering.
 """
 HOLD_S_MAX: Final = 10.0
 """An episode over a store does not wait for longer holds of the clients."""
+BATCH_S_MAX: Final = 30.0
+"""It waits at most this long for an old leader to finish its batch. A large batch has many jobs in each round."""
 SLACK_S: Final = 2.0
 """An overlap of two leaders is proved only by answers on both of its sides."""
 TAKEOVERS_WAITED: Final = 4
@@ -236,7 +238,8 @@ def _timings(asked: Asked, measured: Measurements) -> Timings:
         needs_s.append(min(info.exclusive_s, REIGN_S_MAX) + SLACK_S)
     if info.work_lines:
         turns_s = TURNS / 2 * measured.work_period_s
-        needs_s.append(max(needs_s[-1], SESSION_NOTICE_NS / SECOND_NS) + turns_s)
+        batch_s = min((info.work.batch or 0) * measured.work_period_s, BATCH_S_MAX)
+        needs_s.append(max(needs_s[-1], SESSION_NOTICE_NS / SECOND_NS) + batch_s + turns_s)
 
     patience_s = TAKEOVERS_WAITED * takeover_s + holds.regrant_s if takeover.seconds else PATIENCE_S
     proof_s = MARGIN * outage_bound_s(MARGIN * takeover_s) + holds.grace_s + max(needs_s)

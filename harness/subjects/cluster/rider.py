@@ -37,6 +37,7 @@ from kingslayer.harness.run.store import HISTORY, NODES
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.subjects.cluster.boot_crashes import CrashedAtBoot
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.barrier import Stage
 from kingslayer.harness.subjects.cluster.prepared import Prepared
@@ -65,8 +66,14 @@ class Rider(WorkloadSubject):
     async def running(self, run: Run) -> AsyncIterator[Started]:
         """Wait until the host has planned its faults, and share them. Afterwards, copy its logs."""
         host = self._host
-        await self._set_up_workload(run)
-        await self._reach(Stage.HAS_SCHEDULE)
+        try:
+            await self._set_up_workload(run)
+            await self._reach(Stage.HAS_SCHEDULE)
+        except CrashedAtBoot as crash:
+            with suppress(OSError):  # the host may have got no logs
+                shutil.copytree(crash.logs, run.folder.path / NODES)
+            yield self._record_crash(run, crash)
+            return
         self.shared = host.shared
 
         run.recorder = self._host_run.recorder.branch(run.folder.path / HISTORY)

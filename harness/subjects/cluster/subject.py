@@ -20,6 +20,7 @@ from kingslayer.harness.run.runner import Job, Run, Started
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
+from kingslayer.harness.subjects.cluster.boot_crashes import CrashedAtBoot
 from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.harness.subjects.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.subjects.cluster.driving.scenario import (
@@ -45,7 +46,7 @@ from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaW
 from kingslayer.harness.subjects.cluster.fault_source import FaultSource, PlannedFaults, Setting
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.measuring import Measuring, ScratchWorkload
-from kingslayer.harness.subjects.cluster.planning import Asked, Holds, plan
+from kingslayer.harness.subjects.cluster.planning import Asked, Holds, Measurements, plan
 from kingslayer.harness.subjects.cluster.workload_subject import FinalOperations, Shared, WorkloadSubject
 from kingslayer.history.op import DOUBT, RUN, STATUS
 from kingslayer.nemesis.families.idle import IDLE
@@ -60,6 +61,8 @@ from kingslayer.workloads.workload import traits_of
 
 STATUS_POLL_S: Final = 0.25
 """The pause between two requests for a node's status. Each poll loads the node, and adds two events."""
+LEADER_WAIT_S: Final = 10.0
+"""How much longer than a takeover a fault waits until a leader is known."""
 CLIENT_PROCESSES: Final = 4
 """The default number of client processes, if a fault needs them."""
 
@@ -103,7 +106,12 @@ class ClusterSubject(WorkloadSubject):
         Alarms(cluster.system)  # report an invalid log pattern before the run
         earlier_starts = {name: node.starts for name, node in cluster.nodes.items()}
 
-        setting = await self._measure_and_plan(run)
+        try:
+            setting = await self._measure_and_plan(run)
+        except CrashedAtBoot as crash:
+            await self.barrier.fail(crash)
+            yield self._record_crash(run, crash)
+            return
         source = self._make_source(run, setting)
         self.shared = Shared(setting, source, self._nemesis(setting) if source.workers else None)
 
@@ -171,7 +179,16 @@ class ClusterSubject(WorkloadSubject):
             fallback=setting.aim,
             uses_new_defaults=not must_repeat,
             has_leases=self._cluster.topology.is_orchestrator,
+            leader_wait_s=self._leader_wait_s(setting.measured),
         )
+
+    def _leader_wait_s(self, measured: Measurements) -> float:
+        """Return how long a fault waits for a leader; 0 unless a description tells who leads."""
+        cluster = self._cluster
+        if not (cluster.info.is_described and cluster.has_status) or len(cluster.names) == 1:
+            return 0.0
+        takeover_s = measured.takeover.seconds if measured.takeover else cluster.info.failover_s
+        return LEADER_WAIT_S + (takeover_s or 0.0)
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the nodes' initial state, start the client processes, and return the background monitoring jobs."""
@@ -368,6 +385,7 @@ class ClusterSubject(WorkloadSubject):
         families = families_of(self.played().schedule)
         if self._replicas:
             await run.briefly(self._replicas.close())
+        run.stop.allow_collecting()
         await run.briefly(self._store_sites(run))
         await run.briefly(node_checks.tell_of_spared_sites(cluster, run.observer.phase))
         await run.briefly(node_checks.record_ends(cluster, run.recorder))

@@ -27,6 +27,7 @@ from kingslayer.harness.run.runner import FaultCalls, Job, Played, Run, Started,
 from kingslayer.harness.run.worker import Drive
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.signals.interrupt import Interrupted, unless
+from kingslayer.harness.subjects.cluster.boot_crashes import CrashedAtBoot
 from kingslayer.harness.subjects.cluster.clients.checked_facets import DescribedClient
 from kingslayer.harness.subjects.cluster.clients.separate_keys import key_suffix
 from kingslayer.harness.subjects.cluster.cluster import Cluster
@@ -121,6 +122,7 @@ class WorkloadSubject(Subject):
         self._cluster = cluster
         self._features: Features | None = None
         self._typical_load: TypicalLoad | None = None
+        self._has_crashed_at_boot = False
         self._reach = partial(barrier.reach, config.workload)
         barrier.join(config.workload)
 
@@ -141,6 +143,9 @@ class WorkloadSubject(Subject):
 
     def played(self) -> Played:
         """Return the plan with what has happened since: skipped faults, their targets, and the usual load."""
+        if self._has_crashed_at_boot:  # it has no plan
+            return super().played()
+
         schedule, time_limit_s = self.shared.source.played()
         config = replace(self.plan.timed(self.config), time_limit_s=time_limit_s)
         if load := self._typical_load:
@@ -175,16 +180,35 @@ class WorkloadSubject(Subject):
         return workloads.make(self.config.workload, self.config.options | without_cas, self._features)
 
     def _started(self) -> Started:
-        """Return what the run records about the cluster. Some systems draw their server settings from the seed."""
+        """Return what the run records about a cluster that has booted."""
+        return self._described()._replace(faults=self.faults, expected=self._expected(scenario_of(self.config)))
+
+    def _described(self) -> Started:
+        """Return the nodes, the versions and the settings. Some systems draw their server settings from the seed."""
         system = self._cluster.system
         return Started(
             nodes={node.name: node.ip for node in self._cluster.nodes.values()},
-            faults=self.faults,
             versions=self._versions(),
             settings=system.drawn if isinstance(system, DrawsSettings) else {},
-            expected=self._expected(scenario_of(self.config)),
             shared_with=self._other_workloads,
         )
+
+    def _record_crash(self, run: Run, crash: CrashedAtBoot) -> Started:
+        """Record the crashes that have ended the boot, and return what is known about such a cluster."""
+        self._has_crashed_at_boot = True
+        for node, f, value in crash.crashes:
+            run.recorder.record(f"{f}:{node}", "ok", f, node, None, value)
+
+        cluster = self._cluster
+        system = cluster.system
+        impossible_faults = impossible(self.config, cluster.backend, system)
+        promises = promises_of(system, self.config, [self.config.workload], impossible_faults)
+        expected = Expected(
+            promises=promises,
+            own_promises=own_sentences(promises),
+            without=cluster.info.withdrawn() if is_users(system) else None,
+        )
+        return self._described()._replace(expected=expected, failure=crash)
 
     @property
     def _other_workloads(self) -> tuple[str, ...]:
@@ -227,6 +251,8 @@ class WorkloadSubject(Subject):
             orchestrator=self._orchestrator(),
             boot_s=round(self.shared.setting.measured.boot_s, 1),
             job_s=self._cluster.info.lease.job_s if self._cluster.info.lease else None,
+            lease_s=self._cluster.info.lease.ttl_s if self._cluster.info.lease else None,
+            work=self._cluster.info.work,
         )
 
     def _left_out(self) -> dict[str, str]:
@@ -256,6 +282,7 @@ class WorkloadSubject(Subject):
             takeover_s=takeover.seconds,
             needs_majority=topology.needs_majority,
             leads_by_session=takeover.leads_by_session or (is_declared and may_have_session_locks),
+            must_go_on=is_declared or self._cluster.info.available,
         )
 
     @property
@@ -320,6 +347,7 @@ class WorkloadSubject(Subject):
             setting.measured.boot_s,
             partial(setting.watcher.acknowledged, self.config.workload),
             self._is_disturbed,
+            self._has_failed_heal,
             self.shared.source.gates,
             self.barrier,
             self._recovery_s,
@@ -362,6 +390,9 @@ class WorkloadSubject(Subject):
 
     def _is_disturbed(self) -> bool:
         return self.faults is not None and bool(self.faults.active())
+
+    def _has_failed_heal(self) -> bool:
+        return self.faults is not None and self.faults.has_failed_heal()
 
     def generator(self, run: Run) -> Generator:
         """Return the operations of the workload."""

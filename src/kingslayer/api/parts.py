@@ -111,6 +111,23 @@ class StatementHit(msgspec.Struct, frozen=True):
     held_s: float
 
 
+class MatchedStatement(msgspec.Struct, frozen=True):
+    """The requests of one replica and one statement that have contained the word `naming` of `Queries.arm`.
+
+    Attributes:
+        source: the replica's address.
+        title: the statement's name for people.
+        places: the tables or the keys that they have changed, or else read.
+        is_spared: whether they pass, because the word names another table or key.
+    """
+
+    source: str
+    statement: str
+    title: str
+    places: Sequence[str]
+    is_spared: bool = False
+
+
 class StatementReport(msgspec.Struct, frozen=True):
     """What the relay of a shared service has seen and done.
 
@@ -118,13 +135,17 @@ class StatementReport(msgspec.Struct, frozen=True):
         seen: the statements by name.
         hits: the replica's address and the statement of each hit since `release`.
         held: how many sessions wait for the end of `hold_s`.
-        has_unparsed: whether the relay has missed statements, for example because of TLS.
+        has_unparsed: whether the relay could not read a connection, for example because of TLS.
+        is_full: whether `seen` has no room for further statements.
+        matches: those of all replicas since the action or the word last changed, the earliest first.
     """
 
     seen: Mapping[str, SeenStatement] = {}
     hits: Sequence[tuple[str, str]] = ()
     held: int = 0
     has_unparsed: bool = False
+    is_full: bool = False
+    matches: Sequence[MatchedStatement] = ()
 
 
 class Queries(Protocol):
@@ -206,8 +227,9 @@ class Queries(Protocol):
             leaves_open: whether a silent session that was hit stays open even after `release`.
             spared: the statements that the action "start" does not hit.
             once: hit one statement of each address, and no more.
-            naming: hit each request that contains this word, and no other. Unless `once` is set, a delay then lasts
-                until `release`.
+            naming: hit each request that contains this word, and no other. If the word names a table or a key, the
+                requests about other tables or keys pass. Unless `once` is set, a delay lasts until `release`. Without
+                an action, the relay only lists these requests.
         """
 
     async def strikes(self) -> Sequence[StatementHit]:

@@ -15,6 +15,7 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
+from kingslayer.api.stated_work import StatedWork
 from kingslayer.compat.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
 
@@ -60,9 +61,12 @@ class SystemInfo:
             line does not count as crashed.
         leader_lines: regular expressions for the log line of a new leader. Without a status, they aim faults.
         work_lines: regular expressions for the log lines of work that only the leader may do.
+        work: what else is known about that work.
         fencing: promises that a replaced leader logs no such work, even if it was paused just before its write.
         stops_by_design: whether a server may exit or abort by itself when it notices trouble; or the exit codes with
             which it may.
+        children_may_crash: the names of the server's child processes that may die of a signal such as SIGSEGV. `*`
+            stands for any text.
         clients_ask_all: whether each client sends its requests to all nodes.
         has_programs: False if its servers are objects in the harness, for the backend `simulated`.
         is_described: whether the class was made from a user's kingslayer.toml.
@@ -108,6 +112,8 @@ class SystemInfo:
     keeps_removals: bool = False
     own_faults: Sequence[OwnFault] = ()
     lease: LeaderLease | None = None
+    children_may_crash: Sequence[str] = ()
+    work: StatedWork = StatedWork()  # noqa: RUF009 - it is frozen
 
     def drawn_small(self, seed: int) -> dict[str, str]:
         """Return one of the `small` values for each option. The draw for one option depends on no other option."""

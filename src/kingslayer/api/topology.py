@@ -9,6 +9,7 @@ from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.protocols import HasStatus
 from kingslayer.api.stores import Store, stores_of
 from kingslayer.api.system_info import info_of
+from kingslayer.text.work_lines import names_jobs
 
 _MAY_BE_READ: Final = ("postgres", "redis", "")
 """The stores whose requests the relay can read. One that is not built in may be PostgreSQL or Redis, too."""
@@ -26,6 +27,7 @@ class Topology:
             of their own: the store may be a cache, or collect traces.
         is_orchestrator: one node is active, and the others wait for its lease in a store.
         lease: that lease, if the description states it.
+        may_share_jobs: the lines of work name their jobs, and no stated lease makes one node the leader.
     """
 
     stores: tuple[Store, ...] = ()
@@ -34,11 +36,17 @@ class Topology:
     has_plain_replicas: bool = False
     is_orchestrator: bool = False
     lease: LeaderLease | None = None
+    may_share_jobs: bool = False
+
+    @property
+    def has_readable_store(self) -> bool:
+        """Whether a fault may be able to tell one statement to a store from another."""
+        return any(store.system in _MAY_BE_READ for store in self.stores)
 
     @property
     def can_aim_at_lease(self) -> bool:
         """Whether a fault can tell the requests about the lease from all others."""
-        return self.lease is not None and any(store.system in _MAY_BE_READ for store in self.stores)
+        return self.lease is not None and self.has_readable_store
 
     @property
     def needs_majority(self) -> bool:
@@ -70,4 +78,5 @@ def topology_of(system: object) -> Topology:
         is_stateless=info.stateless,
         has_plain_replicas=has_plain_replicas,
         is_orchestrator=meet_only_in_store and (refers_to_leader or not has_plain_replicas),
+        may_share_jobs=names_jobs(info.work_lines),
     )

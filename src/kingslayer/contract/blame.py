@@ -179,10 +179,10 @@ def _smallest_weakness(charge: Charge, occasion: str, all_charges: Sequence[Char
     return Freedom.LOSES_STATE if is_of_durability else charge.promise
 
 
-def advice(charges: Iterable[Charge]) -> str:
+def advice(charges: Iterable[Charge], *, can_shrink: bool = True) -> str:
     """Return a sentence with the narrowest declarations under which some anomalies would be by design.
 
-    It is empty if there are no anomalies that a declaration can allow.
+    It is empty if there are no anomalies that a declaration can allow. The run of an experiment cannot be shrunk.
     """
     charges = [charge for charge in charges if not about(charge.anomaly.kind).is_of_test]
     if not charges:
@@ -199,7 +199,8 @@ def advice(charges: Iterable[Charge]) -> str:
     lines = [f"ttl_max_s = {min(measured_s):g} for the {name}" for name, measured_s in sorted(limits_s.items())]
     found = explanations(others)
     suspects = sorted({family for explanation in found for family in explanation.suspects})
-    question = f"several faults fit ({', '.join(suspects)}), and `kingslayer shrink` finds the one that matters"
+    remedy = "`kingslayer shrink`" if can_shrink else "a test with fewer of them"
+    question = f"several faults fit ({', '.join(suspects)}), and {remedy} finds the one that matters"
     if entries := _joined(entry for certain in found if not certain.suspects for entry in certain.withdrawals()):
         remark = _ABOUT_CRASHES if any(entry.promise == cluster.NO_CRASH.name for entry in entries) else ""
         remark += f"  # for the other anomalies, {question}" if suspects else ""

@@ -17,6 +17,7 @@ class Cause(StrEnum):
         CONTRACT_BROKEN: a system, client or program of the user's broke its protocol.
         REFUSED: the run is not possible as it was configured.
         BOOT_FAILED: the nodes did not start.
+        WRONG_LEASE_KEY: no request to the store contains the `key` of [lease], so no fault could hit the lease.
         NO_TAKEOVER: no standby of an orchestrator replaced its first leader, so the length of its faults is unknown.
         ENVIRONMENT_FAILED: the machine, the Docker engine or a disk failed, or somebody else ended a node.
         FAULT_UNVERIFIED: a fault or its heal had no measurable effect.
@@ -34,6 +35,7 @@ class Cause(StrEnum):
     CONTRACT_BROKEN = "contract-broken"
     REFUSED = "refused"
     BOOT_FAILED = "boot-failed"
+    WRONG_LEASE_KEY = "wrong-lease-key"
     NO_TAKEOVER = "no-takeover"
     ENVIRONMENT_FAILED = "environment-failed"
     FAULT_UNVERIFIED = "fault-unverified"

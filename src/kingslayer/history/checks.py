@@ -28,17 +28,34 @@ class CheckResult(StrEnum):
         return cls.NOT_CHECKED if isinstance(value, str) else None
 
 
+class ExcusedCrash(msgspec.Struct, frozen=True):
+    """A server's end, an alarm or the crash of a child that would be an anomaly without its excuse.
+
+    Attributes:
+        node: where it happened.
+        what: what happened the first time, as a sentence.
+        excuse: the fault or the declaration that excuses it, and why.
+        count: how often it happened on that node with that excuse.
+    """
+
+    node: str
+    what: str
+    excuse: str
+    count: int = 1
+
+
 class Check(msgspec.Struct, frozen=True, omit_defaults=True):
     """One check of a history. Create it with one of the functions below: each requires the evidence for its result.
 
     Attributes:
         name: the name of the check.
         result: `passed`, `failed`, `excused`, `not checked` or `not applicable`.
-        why: the reason for any result but "passed".
+        why: the reason for any result but "passed". A passed check may name what it has looked at.
         counts: what a passed check has looked at, such as {"replicas": 5}.
         faults: the numbers of the earlier faults that excuse what the check saw.
         cause: why it was not checked, for programs.
         required: `false` if the verdict only says "not fully checked", and can still be valid.
+        crash: present if the check has excused a crash. Each different crash has a check of its own.
     """
 
     name: str
@@ -48,6 +65,7 @@ class Check(msgspec.Struct, frozen=True, omit_defaults=True):
     faults: tuple[int, ...] = ()
     cause: Cause | None = None
     required: bool = True
+    crash: ExcusedCrash | None = None
 
     @property
     def is_missing(self) -> bool:
@@ -73,9 +91,9 @@ def failed(name: str, kinds: Iterable[str]) -> Check:
     return Check(name, CheckResult.FAILED, ", ".join(dict.fromkeys(kinds)))
 
 
-def excused(name: str, why: str, faults: Iterable[int]) -> Check:
+def excused(name: str, why: str, faults: Iterable[int], crash: ExcusedCrash | None = None) -> Check:
     """Return a check that saw something which the table of excuses explains, by these faults if it needs any."""
-    return Check(name, CheckResult.EXCUSED, why, faults=tuple(faults))
+    return Check(name, CheckResult.EXCUSED, why, faults=tuple(faults), crash=crash)
 
 
 def not_checked(name: str, why: str, cause: Cause = Cause.UNDECIDED) -> Check:

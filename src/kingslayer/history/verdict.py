@@ -8,7 +8,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from kingslayer.history.causes import Cause, Problem, gravest
-from kingslayer.history.checks import Check
+from kingslayer.history.checks import Check, ExcusedCrash
 from kingslayer.history.checks import Status as Status
 from kingslayer.history.evidence import Evidence
 from kingslayer.history.traffic import Message, Statistics
@@ -219,12 +219,14 @@ class FaultOutcome(msgspec.Struct, frozen=True):
         verified: whether it was measured to take effect, and to end after its heal.
         acts_as: the families that name what it did, if those are not just its own.
         is_done: for a fault of the user's own: its steps succeeded, but no proof shows that it took effect.
+        action: for the family `admin`: the action that it performed.
     """
 
     kind: str
     verified: bool
     acts_as: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     is_done: bool | msgspec.UnsetType = msgspec.UNSET
+    action: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True):
@@ -348,6 +350,11 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         """Whether a checker or a user's promise crashed, even if another one found an anomaly."""
         check_causes = {check.cause for check in self.checks}
         return Cause.CHECKER_CRASHED in (self.cause, *check_causes) or Cause.CONTRACT_BROKEN in check_causes
+
+    @property
+    def excused_crashes(self) -> list[ExcusedCrash]:
+        """The crashes that a fault or a declaration has excused."""
+        return [check.crash for check in self.checks if check.crash]
 
     @property
     def exit_code(self) -> int:

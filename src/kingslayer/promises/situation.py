@@ -10,14 +10,14 @@ a *control* in the tests: a server with the typical mistake, which must fail eve
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from kingslayer.history.failures import Failure, failure_of, was_held_back
 from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, RecordedOperation
-from kingslayer.history.op import GIVES, freeze
+from kingslayer.history.op import GIVES, STATUS, freeze
 from kingslayer.history.takeovers import Reign, Takeover, reigns_in, takeovers_in
 from kingslayer.primitives import roles
 from kingslayer.units import SECOND_NS
@@ -64,6 +64,15 @@ class RunFacts:
     def takeovers(self) -> list[Takeover]:
         """The changes of leader at which the successor served while a fault kept the old leader away."""
         return [*takeovers_in(self.history, self.nodes, self.changes)]
+
+    def has_missed_leader(self, fault: FaultWindow) -> bool:
+        """Return whether a fault has hit only standbys, by the nodes' last statuses. Then it proves no takeover."""
+        roles_by_node = {}
+        for op in self.history.non_client_events:
+            if (op.f, op.type) == (STATUS, "ok") and op.time <= fault.inject_ns and isinstance(op.value, dict):
+                roles_by_node[op.node] = op.value.get("role")
+        leaders = {node for node, role in roles_by_node.items() if role == "leader"}
+        return bool(leaders) and leaders.isdisjoint(fault.nodes_hit(self.nodes))
 
     def of_kind(self, kind: str) -> list[FaultWindow]:
         """Return the felt faults of one family."""
@@ -123,6 +132,13 @@ def _expiry_ns(change: RecordedOperation) -> int:
     return change.begin_ns + int(ttl_s * SECOND_NS) if ttl_s else NEVER_COMPLETES
 
 
+class NextNeed(NamedTuple):
+    """What a situation still needs in a session whose runs have shown its first need, by a count of this name."""
+
+    count_name: str
+    needs: str
+
+
 class Situation(NamedTuple):
     """A fact that a history can prove.
 
@@ -140,13 +156,20 @@ class Situation(NamedTuple):
     needs: str
     episode: str
     detect: Callable[[RunFacts], int]
+    next_need: NextNeed | None = None
+
+    def still_needs(self, counted: Mapping[str, int]) -> str:
+        """Return what it needs, without asking for anything that these counts of the check `scenario` have shown."""
+        if self.next_need and counted.get(self.next_need.count_name):
+            return self.next_need.needs
+        return self.needs
 
 
 def situation(
-    sentence: str, *, scenario: str, episode: str, family: str, needs: str
+    sentence: str, *, scenario: str, episode: str, family: str, needs: str, next_need: NextNeed | None = None
 ) -> Callable[[Callable[[RunFacts], int]], Situation]:
     """Turn a detector into a situation that has the detector's name."""
-    return lambda detect: Situation(detect.__name__, sentence, scenario, family, needs, episode, detect)
+    return lambda detect: Situation(detect.__name__, sentence, scenario, family, needs, episode, detect, next_need)
 
 
 def counts(situations: Iterable[Situation], run: RunFacts) -> dict[str, int]:

@@ -9,12 +9,20 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow
 from kingslayer.history.op import ENDED
 from kingslayer.history.takeovers import has_restarted
-from kingslayer.promises.situation import RunFacts, situation
+from kingslayer.promises.situation import NextNeed, RunFacts, situation
 from kingslayer.units import SECOND_NS
+
+NEW_LEADERS: Final = "new_leaders"
+"""The name under which the check of a scenario counts the changes of leader."""
+LEASE_FAULTS: Final = "faults_at_lease"
+"""The name under which it counts the faults that have hit a request with the lease's key."""
+UNRELATED_HITS: Final = "unrelated_hits"
+"""In the evidence of a heal: the statements that a fault at the lease has hit, if not all are about one thing."""
 
 _LEADER: Final = "a standby that takes over"
 _LEASE: Final = f"a lease that expires, and {_LEADER}"
 _AIMED: Final = "requests to PostgreSQL or Redis that contain the `key` of [lease]"
+_ONLY_RENEWALS: Final = NextNeed(LEASE_FAULTS, "a successor that serves while only the leader's renewals fail")
 
 
 @situation(
@@ -23,6 +31,7 @@ _AIMED: Final = "requests to PostgreSQL or Redis that contain the `key` of [leas
     episode="refused-renewal",
     family="statement",
     needs=_AIMED,
+    next_need=_ONLY_RENEWALS,
 )
 def refused_renewals(run: RunFacts) -> int:
     """All other requests of the leader pass."""
@@ -35,6 +44,7 @@ def refused_renewals(run: RunFacts) -> int:
     episode="hung-renewal",
     family="statement",
     needs=_AIMED,
+    next_need=_ONLY_RENEWALS,
 )
 def hung_renewals(run: RunFacts) -> int:
     """The leader's other connections still work."""
@@ -47,6 +57,9 @@ def hung_renewals(run: RunFacts) -> int:
     episode="cut-off-leader",
     family="service-cut",
     needs=_LEASE,
+    next_need=NextNeed(
+        NEW_LEADERS, "a successor that serves while the leader is cut off, and a request to that leader"
+    ),
 )
 def cut_off_leader_asked(run: RunFacts) -> int:
     """The question must come before the heal."""
@@ -65,6 +78,7 @@ def cut_off_leader_asked(run: RunFacts) -> int:
     episode="late-write",
     family="query-pause",
     needs=_LEASE,
+    next_need=NextNeed(NEW_LEADERS, "a successor that serves while the leader is paused at a query"),
 )
 def late_queries_sent(run: RunFacts) -> int:
     """The fault is verified only if it has held a query, and its heal sends that query before the leader wakes."""
@@ -77,6 +91,7 @@ def late_queries_sent(run: RunFacts) -> int:
     episode="paused-leader",
     family="pause",
     needs=_LEASE,
+    next_need=NextNeed(NEW_LEADERS, "a lease that expires while the leader is paused"),
 )
 def leaders_woken(run: RunFacts) -> int:
     """The successor's service shows that the lease had ended."""
@@ -89,6 +104,7 @@ def leaders_woken(run: RunFacts) -> int:
     episode="one-error",
     family="statement",
     needs=f"standbys that poll the store, with {_AIMED}",
+    next_need=NextNeed(LEASE_FAULTS, "a standby that asks for the lease while another node leads"),
 )
 def standby_errors(run: RunFacts) -> int:
     """The fault must have spared the leader."""
@@ -105,6 +121,7 @@ def standby_errors(run: RunFacts) -> int:
     episode="leads-again",
     family="kill",
     needs=f"a leader that outlives its term, and {_LEADER}",
+    next_need=NextNeed(NEW_LEADERS, "a leader that keeps running after its term, and campaigns again"),
 )
 def second_terms(run: RunFacts) -> int:
     """Its process must be the one that had the earlier term."""
@@ -125,6 +142,7 @@ def second_terms(run: RunFacts) -> int:
     episode="failed-write",
     family="query-reset",
     needs=_LEADER,
+    next_need=NextNeed(NEW_LEADERS, "a leader whose queries fail just before it is replaced"),
 )
 def takeovers_after_errors(run: RunFacts) -> int:
     """The successor loads the store, and so shows what the failed queries have left there."""
@@ -141,11 +159,13 @@ def takeovers_after_errors(run: RunFacts) -> int:
     episode="troubled-takeover",
     family="query-reset",
     needs=_LEADER,
+    next_need=NextNeed(NEW_LEADERS, "a standby that sends new queries when it takes over"),
 )
 def troubled_takeovers(run: RunFacts) -> int:
     """A standby's new queries were reset while the leader was dead."""
+    kills = [kill for kill in run.of_kind("kill") if not run.has_missed_leader(kill)]
     return sum(
-        any(fault.inject_ns < kill.inject_ns < (fault.heal_ns or 0) for kill in run.of_kind("kill"))
+        any(fault.inject_ns < kill.inject_ns < (fault.heal_ns or 0) for kill in kills)
         for fault in filter(_hits_new_queries, run.faults)
     )
 
@@ -200,6 +220,7 @@ def store_absences(run: RunFacts) -> int:
     episode="stopped-leader",
     family="process",
     needs=_LEADER,
+    next_need=NextNeed(NEW_LEADERS, "a successor that serves soon after the leader's SIGTERM"),
 )
 def stopped_leaders(run: RunFacts) -> int:
     """A successor must have served."""
@@ -228,12 +249,25 @@ def has_hit_lease(fault: FaultWindow) -> bool:
     return bool(fault.params.get("lease") and fault.params.get("hits"))
 
 
+def why_key_is_too_wide(run: RunFacts) -> str:
+    """Return a message if a fault at the lease may have stopped the leader's work, too; otherwise ""."""
+    requests = dict.fromkeys(name for fault in run.faults for name in fault.healed.get(UNRELATED_HITS, ()))
+    if not requests:
+        return ""
+    return (
+        "the `key` of [lease] matches requests about different tables or keys, so the fault may have stopped the "
+        f"leader's work as well as its renewals: {'; '.join(requests)}. Change `key` to a word or a phrase that only "
+        "the requests about the lease contain, such as the name of its table, or its whole key in Redis"
+    )
+
+
 def _failed_renewals(run: RunFacts, action: str) -> int:
     count = 0
     for fault in filter(has_hit_lease, run.faults):
         leaders = [reign.node for reign in run.reigns if reign.since_ns < fault.inject_ns]
         has_deposed_leader = leaders and fault.may_hit(leaders[-1]) and fault.healed.get("has_successor")
-        count += bool(has_deposed_leader and fault.params.get("action") == action)
+        has_spared_work = UNRELATED_HITS not in fault.healed
+        count += bool(has_deposed_leader and has_spared_work and fault.params.get("action") == action)
     return count
 
 

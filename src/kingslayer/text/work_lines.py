@@ -24,3 +24,8 @@ def work_line(text: str, patterns: Sequence[str]) -> WorkLine | None:
             groups = match.groupdict()
             return WorkLine(text, groups.get("shard") or "", groups.get("job") or None)
     return None
+
+
+def names_jobs(patterns: Sequence[str]) -> bool:
+    """Return whether one of these patterns has the group `job`."""
+    return any("job" in re.compile(pattern).groupindex for pattern in patterns)

@@ -72,10 +72,10 @@ def test_with_job_s_only_recent_jobs_are_retried():
 
 
 @pytest.mark.parametrize("text", ["1a 1a . 2a 2a 2a", "1a 1b" + " ." * 8 + " 2c 2d 2e 2f 2g 2h 2c 2d"])
-def test_a_group_that_names_a_recurring_task_is_reported_and_accuses_nobody(text):
+def test_a_group_that_names_a_recurring_task_accuses_nobody_and_proves_nothing(text):
     judged = verdict(text, CUT)
-    assert judged.status == "valid"
-    assert gives(judged.checks[-1].why, "`job`", "no single job")
+    assert judged.status == "unknown"
+    assert gives(judged.reasons[0], "`job`", "recurring")
 
 
 def test_the_times_of_a_recurring_task_still_show_two_workers():
@@ -93,5 +93,5 @@ def test_the_rule_agrees_with_the_oracle_for_nodes_that_no_fault_has_hit(after_t
 @pytest.mark.parametrize("text", ["1a . . . . " + "2a . " * 12, "1a . . . . " + "2a " * 24])
 def test_a_frequent_task_is_recurring_although_it_first_repeats_after_a_fault(text):
     judged = verdict(text, CUT)
-    assert judged.status == "valid"
-    assert gives(judged.checks[-1].why, "no single job")
+    assert judged.status == "unknown"
+    assert gives(judged.reasons[0], "recurring")

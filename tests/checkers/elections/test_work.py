@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.elections.work import TURNS, SingleWorker
+from kingslayer.checkers.elections.late_work import TURNS
+from kingslayer.checkers.elections.work import SingleWorker
 from kingslayer.checkers.elections.work_log import NOTICE_NS, TURN_NS_MAX
 from kingslayer.history.op import WORK
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history, stall

@@ -58,14 +58,19 @@ def test_digests_that_accuse_nobody(events: list[Did], request) -> None:
 
 
 def test_lines_of_logs() -> None:
-    """Each pattern that matches in a node's log is one anomaly, with the first line."""
+    """Each different message in a node's log is one anomaly, with its first line."""
     told = history(
-        line("n1", "panic: a"), line("n2", "panic: b"), line("n1", "panic: c"), line("n1", "x", "corruption")
+        line("n1", "panic: a"),
+        line("n2", "panic: b"),
+        line("n1", "panic: c"),
+        line("n1", "x", "corruption"),
+        line("n1", "panic: a"),
     )
     found = LogPatterns().check(told).anomalies
     assert [(each.kind, each.summary.partition(" says: ")[::2], each.witness) for each in found] == [
         ("panic", ("server.log of n1", "panic: a (the first of 2)"), (0,)),
         ("panic", ("server.log of n2", "panic: b"), (1,)),
+        ("panic", ("server.log of n1", "panic: c"), (2,)),
         ("corruption", ("server.log of n1", "x"), (3,)),
     ]
     assert LogPatterns().check(history(digest("n1", 7, "aa"))).status == "valid"

@@ -10,7 +10,7 @@ import pytest
 from kingslayer.checkers.every_run.server_ends import ServerEnds, interference
 from kingslayer.history.history import History
 from kingslayer.history.op import END, ENDED, FINAL, LOG, READY, RESTARTED, RUN, STATUS
-from kingslayer.platforms.signals import SIGKILL
+from kingslayer.platforms.signals import SIGKILL, Signals
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, stall
 from tests.checkers.histories import history as events_of
 
@@ -191,3 +191,42 @@ def test_different_crashes_of_one_node_are_different_anomalies() -> None:
     values = ({"time_ns": at, "code": code, "born_ns": 0, "log": [line]} for at, (code, line) in enumerate(told))
     ends = [Did(ENDED, answer=value, begin=NO_CALL, end=20, process="ended:n1", node="n1") for value in values]
     assert len(ServerEnds().check(events_of(ends)).anomalies) == 3
+
+
+def broken_disk(trouble: str) -> list[Did]:
+    value = {"kind": "disk", "trouble": trouble, "nodes": ["n1"], "effects": ["fails-disk"]}
+    return [each._replace(value=value, answer=value) for each in fault("disk", 2, 6)]
+
+
+@pytest.mark.parametrize("shortage", ["", "No space left"])
+def test_a_full_disk_excuses_no_segmentation_fault(shortage: str) -> None:
+    """It excuses a bus error and an abort, and a failed disk excuses all of them."""
+    full = broken_disk("full")
+    nil_pointer = "panic: runtime error: invalid memory address or nil pointer dereference"
+    assert kinds(-signal.SIGSEGV, full, shortage=shortage) == CRASH
+    assert kinds(-signal.SIGSEGV, full, shortage=shortage, mistake="KeyError: 7") == CRASH
+    assert kinds(2, full, shortage=shortage, alarm=nil_pointer) == CRASH
+    for code, disk in ((-Signals.SIGBUS, full), (ABORT, full), (-signal.SIGSEGV, broken_disk("read-only"))):
+        assert ServerEnds().check(history(code, disk, born_ns=0, shortage=shortage)).status == "valid"
+
+
+def test_an_excused_panic_hides_no_later_segmentation_fault() -> None:
+    panic = {"log": "server.log", "pattern": "panic", "line": "panic: cannot write"}
+    logged = [Did(LOG, answer=panic, begin=NO_CALL, end=20, process="log:n1", node="n1")]
+    assert kinds(-signal.SIGSEGV, broken_disk("full"), logged, alarm=panic["line"]) == CRASH
+
+
+def aborted(error: str) -> Did:
+    value = {"time_ns": 5 * SECOND_NS, "code": ABORT, "born_ns": 0, "error": error, "error_trace": ["main"]}
+    return Did(ENDED, answer=value, begin=NO_CALL, end=20, process="ended:n1", node="n1")
+
+
+def test_each_different_excused_crash_is_listed_with_its_excuse() -> None:
+    ends = map(aborted, ("no log", "no log", "no cache"))
+    verdict = ServerEnds().check(events_of([broken_disk("full"), *ends]))
+    crashes = [check.crash for check in verdict.checks]
+    assert [(crash.node, "no cache" in crash.what, crash.count) for crash in crashes] == [
+        ("n1", False, 2),
+        ("n1", True, 1),
+    ]
+    assert all("fault 0 (disk)" in crash.excuse for crash in crashes)

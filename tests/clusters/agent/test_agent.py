@@ -85,11 +85,11 @@ async def starts(_: Backend, nodes: Nodes) -> None:
     with pytest.raises(ClusterError, match="no-such-program"):
         await node.start(["no-such-program"])
     assert await node.state() == "dead"
-    await node.start(["sh", "-c", "echo $WORD; pwd"], env={"WORD": "first $HOME"})
+    await node.start(["sh", "-c", "echo $WORD $HOSTNAME; pwd"], env={"WORD": "first $HOME"})
     await in_state(node, "dead")
     await node.start(["sh", "-c", "echo second; exec sleep 600"])
     await logged(node, b"second")
-    assert await node.read("server.log") == f"first $HOME\n{node.folder}\nsecond\n".encode()
+    assert await node.read("server.log") == f"first $HOME n1\n{node.folder}\nsecond\n".encode()
     with pytest.raises(ClusterError) as caught:
         await node.start(["sleep", "600"])
     assert gives(caught.value, "already")

@@ -100,22 +100,22 @@ def test_tls_ends_the_parsing(answer, is_parsed):
 def test_a_split_error_is_replaced(size):
     """The replica never sees the name of the invalid command."""
     dialect = RedisDialect()
-    (dialect.refusing,) = dialect.requests(command([b"GET", b"a"]))
-    answers = b":1\r\n-ERR unknown command '%s', with args\r\n:2\r\n" % INVALID
+    dialect.refusing += dialect.requests(2 * command([b"GET", b"a"]))
+    answers = b":1\r\n-ERR unknown command '%s', with args\r\n:2\r\n" % INVALID * 2
     lines = b"".join(map(dialect.answers, pieces(answers, size))).splitlines()
-    assert [line.split()[0] for line in lines] == [b":1", b"-BUSY", b":2"]
+    assert [line.split()[0] for line in lines] == [b":1", b"-BUSY", b":2"] * 2
 
 
 def test_a_refusal_that_a_failed_pipeline_skips_is_forgotten():
     """Otherwise no later fault would hit the connection. The end of an earlier round trip does not count."""
     dialect = Postgres()
     pipeline = message(b"P", b"\0DELETE FROM t\0") + message(b"B", b"\0\0") + message(b"E", b"\0") + message(b"S", b"")
-    dialect.refusing = dialect.requests(START + message(b"Q", b"SELECT 1\0") + pipeline)[-2]
+    dialect.refusing.append(dialect.requests(START + message(b"Q", b"SELECT 1\0") + pipeline)[-2])
     dialect.answers(2 * message(b"Z", b"I"))
     assert dialect.refusing
     dialect.answers(message(b"E", b"C23505\0\0") + message(b"Z", b"I"))
-    assert dialect.refusing is None
-    assert dialect.was_skipped
+    assert not dialect.refusing
+    assert not dialect.refused
 
 
 def test_a_value_after_a_nested_comment_is_no_part_of_a_name():

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +13,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from kingslayer.clusters.agent.dialects import INVALID, message
 from tests.source import ROOT
 from tests.support.real.relayed_databases import HOST, Relayed, postgres_server, redis_server, wait_for
 
@@ -264,3 +266,59 @@ def test_a_hit_names_a_loaded_script_by_its_first_words(over_redis):
     with pytest.raises(redis.ResponseError):
         client.evalsha(digest, 0)
     assert [hit["statement"] for hit in relay.list_strikes()] == [f"EVALSHA {digest} (return redis.call('get', ?))"]
+
+
+def test_each_request_of_a_redis_pipeline_that_names_the_lease_is_refused(over_redis):
+    relay, client = over_redis
+    relay.arm_at_lease("refuse", "leader")
+    pipeline = client.pipeline(transaction=False).set("leader", "n1").incr("a").pexpire("leader", 60_000).incr("a")
+    assert [str(answer).split()[0] for answer in pipeline.execute(raise_on_error=False)] == ["BUSY", "1", "BUSY", "2"]
+    assert len(relay.hits) == 2
+
+    with pytest.raises(redis.ResponseError, match="BUSY"):
+        client.pipeline().set("leader", "n1").incr("a").pexpire("leader", 60_000).execute()
+    assert len(relay.hits) == 4
+    assert client.get("a") == b"2"
+
+
+def test_each_round_trip_of_a_postgres_pipeline_that_names_the_lease_is_refused(relay, direct):
+    """PostgreSQL skips what follows an error in the same round trip, so that is no hit."""
+    relay.arm_at_lease("refuse", "4242")
+    with socket.create_connection((HOST, relay.port)) as link, link.makefile("rb") as answers:
+
+        def until_ready():
+            kinds = b""
+            while not kinds.endswith(b"Z"):
+                header = answers.read(5)
+                assert INVALID not in answers.read(int.from_bytes(header[1:], "big") - 4)
+                kinds += header[:1]
+            return kinds
+
+        def insert(number):
+            parse = message(b"P", b"\0INSERT INTO t VALUES (%d)\0\0\0" % number)
+            return parse + message(b"B", bytes(8)) + message(b"E", bytes(5))
+
+        link.sendall(message(b"", b"\0\3\0\0user\0postgres\0\0"))
+        until_ready()
+        round_trips = [2 * insert(4242), insert(1), insert(4242)]
+        link.sendall(b"".join(round_trip + message(b"S", b"") for round_trip in round_trips))
+        assert [b"E" in until_ready() for _ in round_trips] == [True, False, True]
+    assert rows(direct) == [1]
+    assert len(relay.hits) == 2
+
+
+def test_drivers_name_an_advisory_lock_by_its_id(relay, connection):
+    async def lock_with_asyncpg():
+        session = await asyncpg.connect(url(relay.port))
+        with pytest.raises(asyncpg.QueryCanceledError):
+            await session.fetchval("SELECT pg_try_advisory_lock($1)", 4242)
+        await session.close()
+
+    connection.execute("PREPARE campaign AS SELECT pg_try_advisory_lock(4242)")
+    relay.arm_at_lease("refuse", "4242")
+    asyncio.run(lock_with_asyncpg())
+    with pytest.raises(psycopg.errors.QueryCanceled):
+        connection.execute("SELECT pg_try_advisory_lock(%s, %s)", [7, 4242])
+    with pytest.raises(psycopg.errors.QueryCanceled):
+        connection.execute("EXECUTE campaign")
+    assert connection.execute("SELECT pg_try_advisory_xact_lock(%s)", [4243]).fetchone() == (True,)

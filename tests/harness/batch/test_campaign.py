@@ -68,17 +68,15 @@ def test_a_row_tells_the_worst_first_and_how_to_see_it_again(wording) -> None:
     wording(outcomes[1].line(), "memory", "register", "none", "seed 7", "invalid", 30, "a stale read")
 
 
-@pytest.mark.parametrize(
-    ("verdicts", "code"), [("valid", 0), ("valid unknown", 3), ("unknown error", 4), ("error invalid valid", 1)]
-)
-def test_the_worst_verdict_is_the_exit_code(verdicts: str, code: int) -> None:
-    """An anomaly is true whatever else went wrong."""
+@pytest.mark.parametrize(("verdicts", "code"), [("valid", 0), ("valid unknown", 3), ("unknown error", 4)])
+def test_without_a_new_bug_the_worst_verdict_is_the_exit_code(verdicts: str, code: int) -> None:
     results = results_of(
         [], [], [], verdicts=verdicts.split(), seconds=1, is_finished=True, untested=[], replayed=[], tried=[]
     )
     assert results.strict_exit_code == code
     assert msgspec.structs.replace(results, untested=["a row"]).strict_exit_code == (code or 4)
-    assert msgspec.structs.replace(results, is_finished=False).strict_exit_code == (1 if code == 1 else 130)
+    assert msgspec.structs.replace(results, is_finished=False).strict_exit_code == 130
+    assert msgspec.structs.replace(results, new=["a bug"], is_finished=False).strict_exit_code == 1
 
 
 def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:

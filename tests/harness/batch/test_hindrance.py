@@ -5,12 +5,14 @@ import pytest
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.results.formats import text
 from kingslayer.harness.batch.results.results import results_of
+from kingslayer.harness.batch.sessions.overview import Overview
+from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, Replayed, SessionRecord
 from kingslayer.harness.findings.known import Known
 from kingslayer.history.verdict import Anomaly, FaultOutcome, Summary
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
-KNOWN = [Known(system="memory", version="1", kind="server crashed")]
+KNOWN = [Known(system="memory", version="1", kind="server crashed", workloads=("register",))]
 
 
 def outcome(seed, injected, stopped=None):
@@ -41,3 +43,12 @@ def test_a_night_says_how_many_faults_a_known_bug_has_stopped():
 @pytest.mark.parametrize("runs", [[(4, 0)], [(2, 2)], [(1, 3), (4, None)]])
 def test_it_passes_if_half_of_its_faults_were_injected(runs):
     assert results(*(outcome(seed, *run) for seed, run in enumerate(runs))).exit_code == 0
+
+
+@pytest.mark.parametrize(("is_case", "hindered_systems"), [(False, 1), (True, 0)])
+def test_a_marked_case_may_end_at_its_own_crash(is_case, hindered_systems):
+    run = RecordedRun(outcome(1, injected=1, stopped=3), is_known=True)
+    replayed = Replayed(KNOWN[0], "back", "1 of 1 run", known_line=1) if is_case else None
+    test = RecordedTest("test", "xfailed", runs=(run,), replayed=replayed)
+    record = SessionRecord(system="memory:1", header="", exit_code=0, cases=(test,), known=tuple(KNOWN))
+    assert len(Overview([record]).results.hindered) == hindered_systems

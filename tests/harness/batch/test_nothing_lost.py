@@ -140,6 +140,24 @@ release = {{ request = "POST /release/{{grant.key}}/{{grant.id}}", no = 409 }}
     assert fingerprint(configs) != before
 
 
+@pytest.mark.parametrize(
+    "word", ["store", "store/latest-night", "s{name}", "known.toml", "regressions", ".pytest_cache"]
+)
+@pytest.mark.parametrize("line", ["# the {word}", 'env = {{ NAME = "{word}" }}'])
+def test_results_are_no_part_of_the_build_whatever_word_names_them(word, line):
+    client = '[client]\nspeaks = "redis"\nport = 7000'
+    Path("db.toml").write_text(f'[server]\nstart = "./db"\nready = 7000\n{line.format(word=word)}\n{client}')
+    configs = [RunConfig(system="db.toml")]
+    before = fingerprint(configs)
+
+    night_files = ("store/night-1/runs.jsonl", "store/night-1/results.html", "store/db-register/1/run.json")
+    for file in map(Path, (*night_files, "known.toml", "regressions/a.case.toml", ".pytest_cache/CACHEDIR.TAG")):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("result")
+    Path("store/latest-night").symlink_to("night-1")
+    assert fingerprint(configs) == before
+
+
 @pytest.mark.parametrize(("node", "seen_s", "is_known"), [("n1", 5, True), ("n2", 5, False), ("n1", 30, False)])
 def test_a_double_grant_of_etcd_is_known_only_right_after_a_paused_leader(node, seen_s, is_known):
     """n1 leads, and the pause lasts from 1 s to 4 s."""

@@ -103,7 +103,7 @@ def test_a_run_that_hangs_is_killed_at_the_outer_limit(monkeypatch: pytest.Monke
         monkeypatch.setattr(local_executor, name, value)
     (found,) = outcomes(14)
     assert found.summary.verdict == "error"
-    assert gives(found.summary.error, "not end", "2 s")
+    assert gives(found.summary.error, "not end")
     assert states() == []
 
 

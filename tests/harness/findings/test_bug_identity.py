@@ -5,10 +5,11 @@ from random import Random
 import pytest
 
 from kingslayer import workloads
+from kingslayer.api.errors import UsageError
 from kingslayer.checkers.circumstances import with_circumstances
-from kingslayer.compat.harness.marks import HarmWithTrigger
+from kingslayer.checkers.every_run.crashes import Crash
 from kingslayer.harness.findings.bug import AnomalyTraits, Bug
-from kingslayer.harness.findings.known import Known
+from kingslayer.harness.findings.known import Known, read_known
 from kingslayer.harness.findings.rates import Rate
 from kingslayer.harness.findings.sightings import grouped, sightings_of
 from kingslayer.history.verdict import Anomaly, Circumstances, Summary, Verdict, merge
@@ -53,52 +54,59 @@ def test_a_bug_is_narrowed_only_by_what_each_reproduction_had(reproductions, tri
     assert bug.explains(seen("early grant").traits) == (not trigger)
 
 
-def test_a_released_mark_excuses_no_further_kind():
-    released = HarmWithTrigger(promises=("lock.exclusion",), kinds=("double grant",))
-    assert [released.explains(seen(kind).traits) for kind in ("double grant", "early grant")] == [True, False]
+@pytest.mark.parametrize("kind", ["double grant", "early grant", "lost early"])
+def test_a_mark_that_lists_its_kinds_excuses_no_other_view_of_that_harm(kind):
+    bug = Bug(promises=("lock.exclusion",), kinds=("double grant",), faults=("kill",))
+    assert bug.explains(seen(kind, faults=("kill",)).traits) == (kind == "double grant")
+
+
+@pytest.mark.parametrize(("conditions", "is_excused"), [({}, False), ({"workloads": ("lock",)}, True)])
+def test_an_entry_with_only_a_kind_excuses_nothing_and_is_named(conditions, is_excused):
+    mark = Known("mine", "*", "double grant", source="known.toml", **conditions)
+    unmarked = seen()
+    (sighting,) = sightings_of(unmarked.config, unmarked.summary, [mark])
+    assert (sighting.known == mark, "known.toml" in sighting.why_unexcused) == (is_excused, not is_excused)
+
+
+EXIT = "ended with code 1: no error was logged"
+WITH_FRAMES = Crash("panic: no log", ("open", "main"))
+WITHOUT_FRAMES = Crash(EXIT, last_lines=("wal checksum mismatch", "ended with code 1"))
 
 
 @pytest.mark.parametrize(
-    ("promise", "kind"),
-    [("lock.exclusion", "double grant"), ("lock.lasts", "lost early"), ("durability.crash", "lost state")],
+    ("crash", "conditions", "is_too_wide"),
+    [
+        (WITHOUT_FRAMES, {"cause": EXIT}, True),
+        (WITHOUT_FRAMES, {"cause": EXIT, "last_lines": WITHOUT_FRAMES.last_lines}, False),
+        (WITH_FRAMES, {}, True),
+        (WITH_FRAMES, {"message": "panic: no log"}, True),
+        (WITH_FRAMES, {"cause": "panic: no log", "place": "open"}, True),
+        (WITH_FRAMES, {"trace": ("open", "main")}, True),
+        (WITH_FRAMES, {"cause": "panic: no log", "trace": ("open", "main")}, False),
+        (Crash("panic: no log"), {"cause": "panic: no log"}, True),
+        (Crash("panic: no log"), {"cause": "panic: no log", "place": "open"}, False),
+    ],
 )
-def test_a_released_mark_excuses_each_view_of_its_harm_after_its_trigger(promise, kind):
-    released = HarmWithTrigger(promises=(promise,), kinds=(kind,), faults=("kill",))
-    for view in ("double grant", "lost early"):
-        assert released.explains(seen(view, faults=("kill",)).traits)
-        assert not released.explains(seen(view, faults=("pause",)).traits)
-    assert not released.explains(seen("broken fencing", faults=("kill",)).traits)
+def test_the_mark_of_a_crash_needs_all_that_identifies_it(crash, conditions, is_too_wide):
+    """Each of these marks still recognizes the crash, so its case can be replayed."""
+    traits = AnomalyTraits("cluster.no_crash", "panic", message="panic: no log", place="open", crash=crash)
+    bug = Bug(promises=("cluster.no_crash",), **conditions)
+    assert bug.explains(traits)
+    assert Known("mine", "*", bug=bug).is_too_wide_for(traits) == is_too_wide
+    assert not Bug.of(traits).is_too_wide_for(traits)
 
 
-@pytest.mark.parametrize(("key", "is_excused"), [("cycle1", True), ("lock1", False)])
-def test_a_mark_of_lost_state_excuses_no_double_grant_outside_of_scripts(key, is_excused):
-    """Every release has reported that as another bug."""
-    sighting = seen("double grant", faults=("kill",), key=key)
-    for bug in (None, Bug(promises=("durability.crash",), kinds=("lost state",), faults=("kill",))):
-        mark = Known("mine", "*", "lost state", bug=bug)
-        assert mark.excuses(sighting.traits, sighting.anomaly, sighting.config, history([])) == is_excused
+@pytest.mark.parametrize(("logged", "is_too_wide"), [("no log", False), (".*", True), ("", True)])
+def test_an_entry_may_name_a_crash_by_its_line(logged, is_too_wide):
+    traits = AnomalyTraits("cluster.no_crash", "panic", place="open", crash=WITH_FRAMES)
+    assert Known("mine", "*", "panic", place="open", logged=logged).is_too_wide_for(traits) == is_too_wide
 
 
-@pytest.mark.parametrize("any_kind", [False, True])
-def test_only_a_released_mark_excuses_the_rest_of_its_incident(any_kind):
-    late = Circumstances(life_cycles=("release when finished",))
-    anomalies = (
-        Anomaly(checker="", kind="lost early", summary="", key="k", witness=(1, 2), circumstances=late),
-        Anomaly(checker="", kind="revived", summary="", key="k", witness=(2, 3), circumstances=Circumstances()),
-        Anomaly(checker="", kind="revived", summary="", key="k", witness=(4, 5), circumstances=Circumstances()),
-    )
-    bug = Bug(promises=("lock.exclusion",), kinds=("double grant",), life_cycle=late.life_cycles[0], any_kind=any_kind)
-    config = RunConfig(system="mine", workload="lock")
-    sightings = sightings_of(config, Summary(verdict="invalid", anomalies=anomalies), [Known("mine", "*", bug=bug)])
-    assert [bool(sighting.known) for sighting in sightings] == [not any_kind, not any_kind, False]
-
-
-def test_a_released_mark_of_a_panic_keeps_its_plain_exits():
-    released = HarmWithTrigger(
-        promises=("cluster.no_crash",), kinds=("panic", "server crashed"), message="no log", place="open"
-    )
-    assert released.explains(AnomalyTraits("cluster.no_crash", "server crashed", message="code 2", is_plain_exit=True))
-    assert not released.explains(AnomalyTraits("cluster.no_crash", "panic", message="another one"))
+@pytest.mark.parametrize("line", ['aftr = ["partition"]', 'source = "x"', "bug = { promisses = [] }", "bug = {}"])
+def test_an_entry_with_an_unknown_key_or_an_empty_bug_is_refused(tmp_path, line):
+    (tmp_path / "known.toml").write_text(f'[[finding]]\nsystem = "a"\nversion = "1"\nkind = "stale read"\n{line}')
+    with pytest.raises(UsageError, match="known"):
+        read_known(tmp_path / "known.toml")
 
 
 def test_an_unreported_anomaly_is_shown_if_it_has_another_trigger():

@@ -10,6 +10,7 @@ from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.checkers.words import how_ended
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.findings.known import Known
 from kingslayer.harness.findings.sightings import grouped, sightings_in
 from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.history.history import History
@@ -57,13 +58,14 @@ CRASHES = [(log, "count > 0", "count > 1") for log in ASSERTIONS.values()]
 CRASHES += [(log, "compact", "restore") for log in OTHERS.values()]
 
 
-def sightings(*outputs):
-    """Return what a run shows in which one node has aborted after each of these outputs."""
+def sightings(*outputs, known=()):
+    """Return what a run shows in which one node has logged each output, and aborted unless that is an exception."""
     alarms = Alarms(object())
     values = []
     for number, output in enumerate(outputs, 1):
         end = alarms.explain(ServerEnd(0, -6, output=f"ready\n{output}\n"), number * 10)
-        values.append((ENDED, msgspec.to_builtins(end)))
+        if not ("AssertionError" in output or "java.lang." in output):
+            values.append((ENDED, msgspec.to_builtins(end)))
         for alarm in alarms.find(f"{output}\n".encode()):
             values.append((LOG, alarm.value("server.log") | {"time_ns": number * 10 + 1}))
 
@@ -75,7 +77,7 @@ def sightings(*outputs):
     )
     anomalies = (*LogPatterns().check(history).anomalies, *ServerEnds().check(history).anomalies)
     summary = Summary(verdict="invalid", anomalies=anomalies)
-    return sightings_in(history, None, RunConfig(system="mine"), summary, (), with_published=False)
+    return sightings_in(history, None, RunConfig(system="mine"), summary, known, with_published=False)
 
 
 @pytest.mark.parametrize(("log", "what", "other"), CRASHES, ids=[*ASSERTIONS, *OTHERS])
@@ -289,3 +291,54 @@ def test_a_released_mark_of_a_fatal_error_of_klog_still_matches(tmp_path):
     mark = 'cause = "ended with code 1: #(...)"\ntrace = ["main.run"]'
     path.write_text(f'[bug]\n{mark}\n[run]\nsystem = "memory"\n')
     assert read_case(path).bug.explains(seen.traits)
+
+
+THREAD = "Exception in thread bg:\n" + PYTHON.format(n=1) + "index\n    check()\n"
+OF_THREADS = {
+    "python's assertion": THREAD + "AssertionError: index is broken",
+    "python's error": THREAD + "KeyError: 'term'",
+    "java": WRAPPED.format(**SPOT),
+    "go's handler": "2027/01/02 http: panic serving 10.0.0.1:7: no\n" + GO.format(**SPOT).partition("\n\n")[2],
+}
+SURVIVED = [pytest.param(log, code, id=f"{name}, {code}") for name, log in OF_THREADS.items() for code in (-11, -6, 3)]
+SURVIVED += [
+    pytest.param(ASSERTIONS["python"].format(what="size", n=1), -6, id="python's handled assertion"),
+    pytest.param((UNWRAP + RUST_FRAMES).format(**SPOT), 139, id="rust"),
+    pytest.param("WARNING: DATA RACE\nWrite at 0x1 by goroutine 7:\n  main.put()\n==================", 1, id="race"),
+]
+
+
+@pytest.mark.parametrize(("alarm", "code"), SURVIVED)
+@pytest.mark.parametrize("log", ["ready\n{}", "{}ERROR cannot apply\n", "ERROR cannot apply\n{}"])
+def test_an_alarm_that_the_server_has_survived_is_no_part_of_its_end(alarm, code, log):
+    alarms = Alarms(object())
+    assert alarms.find(alarm.encode())
+    after_alarm = alarms.explain(ServerEnd(0, code, output=log.format(f"{alarm}\n")), 1)
+    assert after_alarm == alarms.explain(ServerEnd(0, code, output=log.format("")), 1)
+
+
+@pytest.mark.parametrize(
+    ("alarm", "code"),
+    [
+        (ASSERTIONS["python"], 1),
+        ('Exception in thread "main" java.lang.NullPointerException', 1),
+        (ASSERTIONS["rust"], 101),
+        (ASSERTIONS["redis"], -11),
+        ("Fatal Python error: Segmentation fault", -11),
+        ("WARNING: DATA RACE", 66),
+    ],
+)
+def test_an_alarm_that_ends_its_server_identifies_that_end(alarm, code):
+    """A later exception of another thread does not displace it."""
+    alarms = Alarms(object())
+    output = alarm.format(what="size", n=1) + "\n" + OF_THREADS["python's error"]
+    assert alarms.explain(ServerEnd(0, code, output=output), 1).alarm == alarms.find(output.encode())[0].line
+
+
+def test_one_mark_of_triage_excuses_an_alarm_and_the_end_that_it_causes():
+    log = GO.format(**SPOT)
+    (group,) = grouped(sightings(log))
+    mark = Known("mine", "*", group.bug.name, place=group.bug.place, bug=group.bug)
+    assert mark.place
+    assert [seen.known for seen in sightings(log, known=[mark])] == [mark, mark]
+    assert not any(seen.known for seen in sightings(log.replace("main.at", "main.cut"), known=[mark]))

@@ -17,7 +17,7 @@ from tests.source import ROOT
 pytest_plugins = ["pytester"]
 
 RUN = RunFolder(ROOT / "tests/released/3372335/runs/txn-register-invalid/1")
-MARK = Known("memory", "*", kind="internal contradiction")
+MARK = Known("memory", "*", kind="internal contradiction", workloads=("txn-register",))
 
 
 def has_proof():

@@ -17,7 +17,7 @@ from tests.reports import stage
 pytest_plugins = ["pytester"]
 
 CLUSTER = ("--cluster=3", "--cluster-system=memory", "--cluster-backend=simulated", "--cluster-seed=7")
-MARK = '[[finding]]\nsystem = "memory"\nversion = "*"\nkind = "stale read"\nnote = "ticket 4711"\n'
+MARK = '[[finding]]\nsystem = "memory"\nversion = "*"\nbug = { kinds = ["stale read"] }\nnote = "ticket 4711"\n'
 
 
 @pytest.fixture

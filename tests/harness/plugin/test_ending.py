@@ -1,14 +1,18 @@
 """The end of a session in the terminal."""
 
+import errno
 import logging
 import os
 import time
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
+from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.plugin.downloads import Downloads
-from tests.harness.plugin.test_manners import BUG, MEMORY
+from tests.harness.plugin.test_manners import BUG, MEMORY, REGISTER, SUITE
+from tests.wording import gives
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow
@@ -34,6 +38,91 @@ def test_a_red_session_proves_a_bug_once(pytester, words, proofs):
     assert sum("AnomalyFound:" in line for line in result.outlines) == proofs
     assert Path("junit.xml").read_text().count("errors.AnomalyFound:") == 3
     assert sum(line.startswith("next: kingslayer") for line in result.outlines) == 1
+
+
+CRASHING = """
+from kingslayer.clusters.systems.memory.system import Memory
+
+class Crashing(Memory):
+    log_patterns = {}
+    panics = []
+
+    async def boot(self, nodes):
+        await super().boot(nodes)
+        for panic in self.panics.pop(0):
+            nodes[0].log(f"thread 'main' panicked at src/{panic}.rs:1:5:\\nit is broken")
+"""
+
+
+def with_panics(pytester, *panics):
+    """Run one test of the suite for each list of words, in which a server panics with each of them."""
+    pytester.makepyfile(crashing=CRASHING.replace("[]", repr(list(panics))))
+    pytester.syspathinsert()
+    tests = [f"{SUITE}::test_workload[{name}]" for name in ("register", "set", "append")[: len(panics)]]
+    return pytester.runpytest(
+        *MEMORY, "--cluster-system=crashing:Crashing", "--cluster-nemesis=none", "--pyargs", *tests
+    )
+
+
+def test_a_run_that_also_has_a_new_bug_is_no_repeat(pytester):
+    result = with_panics(pytester, ["log"], ["log", "cache"], ["log", "cache"])
+    _, second, third = (str(report.longrepr) for report in result.reprec.getfailures())
+    assert gives(second, "cache")
+    assert ("same bug" in second, "same bug" in third) == (False, True)
+
+
+def test_the_terminal_names_each_of_many_bugs(pytester):
+    parts = ["log", "cache", "index", "queue", "timer", "socket", "parser"]
+    found = [line for line in with_panics(pytester, parts).outlines if line.startswith("found: ")]
+    assert len(found) == len(parts)
+
+
+def test_a_bug_that_no_test_reports_fails_the_session(pytester):
+    """The run is in the journal, as one is that has started ahead of a test which a fixture then skips."""
+    pytester.makeconftest("""
+        import pytest
+        from kingslayer.harness.plugin.shipped import RunShipped
+
+        @pytest.fixture(autouse=True)
+        def skip_after_the_run(monkeypatch):
+            def run_and_skip(runner, config, execute, replay):
+                execute(config)
+                pytest.skip("not today")
+
+            monkeypatch.setattr(RunShipped, "_run", run_and_skip)
+    """)
+    result = pytester.runpytest(*MEMORY, BUG, "--pyargs", REGISTER, "--junitxml=junit.xml")
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    assert any(line.startswith("found: ") for line in result.outlines)
+    (failure,) = ElementTree.parse("junit.xml").findall("*/*/failure")
+    assert gives(failure.text, "stale read")
+
+
+def test_an_experiment_is_not_told_to_shrink(pytester):
+    """Two kinds of faults fit its anomaly. `shrink` would tell them apart, but refuses an experiment."""
+    pytester.makepyfile("""
+        def test_it(experiment):
+            with experiment("register", load=False) as run:
+                assert run.eventually(lambda: run.client("n1").write("x", 1))
+                run.pause("n2").heal()
+                run.kill("n1").heal()
+                run.wait_for_recovery()
+                run.eventually(lambda: run.client("n1").read("x"))
+    """)
+    output = pytester.runpytest(*MEMORY, "--cluster-system=tests.harness.evidence_systems:Forgetful").stdout.str()
+    assert gives(output, "several faults fit")
+    assert "kingslayer shrink" not in output
+
+
+def test_a_session_that_cannot_write_its_page_does_not_pass(pytester, monkeypatch):
+    def full_disk(*_):
+        raise OSError(errno.ENOSPC, "disk full")
+
+    monkeypatch.setattr(formats, "write", full_disk)
+    result = pytester.runpytest(*MEMORY, "--pyargs", REGISTER)
+    assert (result.ret, result.parseoutcomes()["passed"]) == (4, 1)
+    assert any("disk full" in line for line in result.outlines)
+    assert not any(line.startswith("Passed.") for line in result.outlines)
 
 
 def test_a_slow_step_is_named_ever_less_often(capfd, monkeypatch):

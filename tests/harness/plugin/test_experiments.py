@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import textwrap
 from pathlib import Path
 
@@ -483,6 +484,46 @@ def test_a_run_is_valid_only_if_its_own_check_has_passed(pytester, body, verdict
     assert played.run.summary().verdict == check_run(played.run.path, print)[0].verdict == verdict
 
 
+def test_an_own_check_is_refused_a_log_that_was_cut(pytester):
+    played = Played(
+        pytester,
+        """
+        from kingslayer.harness.run import store
+
+        def no_error_is_logged(run):
+            assert not any("no such line" in log for log in run.logs.values())
+
+        def test_it(simulated, monkeypatch):
+            monkeypatch.setattr(store, "LOG_BYTES", 8)
+            with simulated(checks=[no_error_is_logged]) as run, run.pause("n1"):
+                pass
+        """,
+    )
+    played.result.assert_outcomes(failed=1)
+    assert played.run.summary().verdict == "unknown"
+    assert "log_patterns" in played.output
+
+
+def test_a_wait_for_a_function_that_only_asserts_ends_when_it_passes(pytester):
+    """A condition whose result is None still waits."""
+    played = Played(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated() as run:
+                answers = [None, None, 7, 1, 2]
+                assert run.eventually(lambda: answers.pop(0)) == 7
+
+                def is_second():
+                    assert answers.pop(0) == 2
+
+                run.eventually(is_second)
+                assert not answers
+        """,
+    )
+    played.result.assert_outcomes(passed=1)
+
+
 def test_own_checks_see_each_seed(pytester):
     played = Played(
         pytester,
@@ -528,3 +569,90 @@ def test_a_known_bug_does_not_excuse_a_failed_test(pytester):
     pytester.makefile(".toml", known='[[known]]\nsystem = "coordinator"\nkind = "failed test"\nnote = "x"')
     played = Played(pytester, "def test_it(simulated):\n    with simulated():\n        assert False")
     played.result.assert_outcomes(failed=1)
+
+
+IN_FIXTURE = """
+@pytest.fixture
+def run(simulated):
+    with simulated("register") as run:
+        yield run
+
+def test_it(run):
+    %s
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "verdict", "outcomes"),
+    [
+        (IN_FIXTURE % "assert False", "invalid", {"failed": 1}),
+        (IN_FIXTURE % "raise KeyError", "error", {"failed": 1}),
+        (IN_FIXTURE % "pytest.skip()", "valid", {"skipped": 1}),
+        (
+            "@pytest.mark.xfail\ndef test_it(simulated):\n    with simulated(): pass\n    assert False",
+            "invalid",
+            {"xfailed": 1},
+        ),
+        ("def test_it(simulated):\n    with simulated(): pass\n    assert False, '\\udcf6'", "invalid", {"failed": 1}),
+        ("def test_it(simulated):\n    with simulated(): raise KeyError('\\udcf6')", "error", {"failed": 1}),
+        ("def test_it(simulated):\n    simulated().__enter__()", "valid", {"passed": 1}),
+    ],
+    ids=["fixture", "exception", "skip", "xfail", "odd bytes", "odd exception", "left open"],
+)
+def test_a_run_says_how_its_test_has_failed_and_pytest_reports_that_once(pytester, text, verdict, outcomes):
+    played = Played(pytester, text)
+    assert (played.run.summary().verdict, played.result.parseoutcomes()) == (verdict, outcomes)
+
+
+def test_a_failed_subtest_in_the_block_is_an_anomaly_of_the_run(pytester):
+    played = Played(pytester, "def test_it(simulated, subtests):\n    with simulated(), subtests.test(): assert False")
+    assert played.kinds() == ["failed test"]
+
+
+LOSING = """
+%s
+def test_it(simulated):
+    with simulated("register", options={"bug": "ack-before-flush"}, load=False) as run:
+        run.eventually(lambda: run.client(run.leader()).write("x", 1))
+        with run.fault("power", *run.nodes):
+            pass
+        run.eventually(lambda: run.client(run.leader()).read("x"))
+        %s
+"""
+
+
+def test_xfail_covers_no_anomaly_and_the_printed_marks_do(pytester):
+    played = Played(pytester, LOSING % ("@pytest.mark.xfail(raises=AssertionError, strict=True)", "assert False"))
+    played.result.assert_outcomes(failed=1)
+
+    marks = dict.fromkeys(re.findall(r"@pytest\.mark\.expect_anomaly.*", played.output))
+    Played(pytester, LOSING % ("\n".join(marks), "pass")).result.assert_outcomes(xfailed=1)
+    Played(pytester, LOSING % ("\n".join(marks), "assert False")).result.assert_outcomes(failed=1)
+
+
+@pytest.mark.parametrize("arguments", ["", "'panic', 'stuck'", "'panic', caus='x'", "'panic', trace='main'"])
+def test_a_wrong_mark_fails_its_test_before_the_run(pytester, arguments):
+    played = Played(pytester, LOSING % (f"@pytest.mark.expect_anomaly({arguments})", "pass"))
+    played.result.assert_outcomes(failed=1)
+    assert (played.runs, "UsageError" in played.output) == ([], True)
+
+
+RERUNNING = """
+from _pytest.runner import runtestprotocol
+
+def pytest_runtest_protocol(item, nextitem):
+    runtestprotocol(item, log=False, nextitem=nextitem)
+    item.second_try = True
+    runtestprotocol(item, nextitem=nextitem)
+    return True
+"""
+
+
+def test_a_plugin_that_repeats_failed_tests_takes_no_anomaly_back(pytester):
+    pytester.makeconftest(RERUNNING)
+    text = """
+    def test_it(request):
+        if not hasattr(request.node, "second_try"):
+            raise __import__("kingslayer").AnomalyFound("stale read")
+    """
+    assert Played(pytester, text).result.ret == pytest.ExitCode.TESTS_FAILED

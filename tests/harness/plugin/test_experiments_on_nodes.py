@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 
 import pytest
@@ -10,6 +11,7 @@ from kingslayer.harness.run.store import RunFolder
 from tests.source import ROOT
 from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.inner_pytest import run_pytest
+from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]
 
@@ -134,13 +136,48 @@ def test_a_described_system_with_its_own_primitive_survives_a_tests_exception(tm
 
 
 @pytest.mark.netns
-def test_a_crash_in_a_test_with_the_fixture_cluster_is_named_once_and_its_log_is_kept(tmp_path):
+def test_a_crash_in_a_test_with_the_fixture_cluster_fails_it_once_unless_it_is_expected(tmp_path):
     (tmp_path / "server.py").write_text(PANICKING_SERVER)
     (tmp_path / "kingslayer.toml").write_text(PANICKING_DESCRIPTION)
     (tmp_path / "test_it.py").write_text(BY_HAND)
     done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
 
-    assert done.returncode == pytest.ExitCode.OK, done.stdout
+    assert gives(done.stdout, "1 failed", "1 passed"), done.stdout
     (crash,) = [line for line in done.stdout.splitlines() if line.startswith("CRASH")]
     assert all(part in crash for part in ("test_it.py::test_it", "panic: index out of range", "code 2"))
     assert any("goroutine 7" in log.read_text() for log in tmp_path.glob("store/cluster-logs/*/2*/n1/*"))
+
+    mark = re.findall(r"@pytest\.mark\.expect_anomaly.*", done.stdout)[0]
+    (tmp_path / "test_it.py").write_text(BY_HAND.replace("def test_it", f"import pytest\n{mark}\ndef test_it"))
+    done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+    assert done.returncode == pytest.ExitCode.OK, done.stdout
+
+
+@pytest.mark.netns
+@pytest.mark.parametrize(
+    ("crash", "exit_code"),
+    [("os.abort()", pytest.ExitCode.TESTS_FAILED), ("os._exit(3)", pytest.ExitCode.OK)],
+    ids=["signal", "exit"],
+)
+def test_with_the_fixture_cluster_a_crash_signal_outranks_a_skip_and_an_exit_is_only_named(tmp_path, crash, exit_code):
+    (tmp_path / "server.py").write_text(re.sub(r"print\(.*panic.*\n.*", crash, PANICKING_SERVER))
+    (tmp_path / "kingslayer.toml").write_text(PANICKING_DESCRIPTION)
+    skipping = BY_HAND.replace("        pass\n", "        pass\n    __import__('pytest').skip()\n", 1)
+    (tmp_path / "test_it.py").write_text(skipping)
+    done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+
+    assert (done.returncode, done.stdout.count("CRASH ")) == (exit_code, 1), done.stdout
+
+
+@pytest.mark.netns
+@pytest.mark.parametrize(
+    ("declared", "exit_code"), [("", pytest.ExitCode.TESTS_FAILED), ('children_may_crash = ["sh"]', pytest.ExitCode.OK)]
+)
+def test_with_the_fixture_cluster_a_crashed_worker_fails_the_test_unless_it_may_crash(tmp_path, declared, exit_code):
+    crash = "__import__('subprocess').run(['sh', '-c', 'sleep 0.5; kill -SEGV $$']); os._exit(0)"
+    (tmp_path / "server.py").write_text(re.sub(r"print\(.*panic.*\n.*", crash, PANICKING_SERVER))
+    (tmp_path / "kingslayer.toml").write_text(PANICKING_DESCRIPTION.replace("[client]", f"{declared}\n[client]"))
+    (tmp_path / "test_it.py").write_text(BY_HAND)
+    done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+
+    assert (done.returncode, "the child process sh" in done.stdout) == (exit_code, not declared), done.stdout

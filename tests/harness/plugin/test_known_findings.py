@@ -194,6 +194,8 @@ def stored(folder, parts, logs):
         ({}, True),
         ({"kind": "double grant", "checker": "mutual exclusion"}, True),
         ({"kind": "term went back", "checker": "elections"}, True),
+        ({"kind": "late expiry", "checker": "expiry"}, True),
+        ({"kind": "late expiry", "checker": "expiry", "was_renamed": False}, False),
         ({"kind": "term went back", "checker": "single leader"}, False),
         ({"kind": "two leaders in one term", "checker": "elections"}, False),
         ({"kind": "never recovered", "checker": "recovery"}, False),

@@ -9,6 +9,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random
+from xml.etree import ElementTree
 
 import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which an inner session would half undo)
 import pytest
@@ -283,6 +284,52 @@ def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
     assert triage.is_marked(finding, Path("regressions"))
 
 
+TWO_BUGS = f"""{SERVICE}
+class Memory(Memory):
+    def __init__(self, version, options):
+        bug = "lock-foreign-release" if "cycles" in options else "stale-reads"
+        super().__init__(version, options | {{"bug": bug}})
+"""
+
+
+def rates_on_page(results):
+    return {finding.whole_case: (finding.hits, finding.runs) for finding in results.new}
+
+
+def rates_in_cases(folder):
+    cases = map(read_case, folder.resolve().glob("cases/*"))
+    return {str(case.path): (case.found.hits, case.found.tries) for case in cases}
+
+
+def test_each_bug_of_a_session_links_to_a_case_with_its_rate(pytester, monkeypatch):
+    """No time is left for shrinking. A page from a downloaded store has the link, too."""
+    monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
+    pytester.inline_run(*JOB, *BUG)
+    assert rates_in_cases(LATEST) == rates_on_page(overview().results)
+    assert [*rates_in_cases(LATEST).values()] == [(4, 4)]
+
+    (case,) = LATEST.glob("cases/*")
+    assert f'href="cases/{case.name}"' in (LATEST / "results.html").read_text()
+    shutil.move("store", "downloaded")
+    assert Path(overview(Path("downloaded/latest-session")).results.new[0].whole_case).is_file()
+
+
+def test_the_case_of_a_night_proves_a_fix(pytester, monkeypatch):
+    """Two rows have a bug each. The case that was never shrunk has the rate that a replay needs."""
+    monkeypatch.setattr(batch.Batch, "shrink", lambda *_: True)
+    Path("service.py").write_text(TWO_BUGS)
+    locks = f'[[runs]]\nsystems = ["{SYSTEM}"]\nworkloads = ["lock"]\nfaults = ["none"]\ntime_limit = 3\nseeds = 2'
+    results = night(row=f'seeds = 3\n{locks}\noptions = {{ cycles = "all" }}')
+    rates = rates_in_cases(Path("store/latest-night"))
+    assert {str(Path(file).resolve()): rate for file, rate in rates_on_page(results).items()} == rates
+    assert {*rates.values()} == {(3, 3), (2, 2)}
+
+    Path("service.py").write_text(SERVICE)
+    case = next(file for file, rate in rates.items() if rate == (3, 3))
+    replay = pytester.run(Path(sys.executable).with_name("kingslayer"), "replay", "--jobs=1", case)
+    assert (replay.ret, "FIXED" in replay.stdout.str()) == (0, True)
+
+
 def test_longer_scripts_are_replayed(pytester):
     """The printed command and --lf both repeat a further run with its seed and its length of scripts."""
     pytester.makepyfile(
@@ -356,6 +403,14 @@ def test_a_night_runs_its_cases():
     results = night()
     assert (results.exit_code, results.verdicts, results.tried) == (1, {"valid": 1}, [])
     assert 'failures="1"' in Path("store/latest-night/junit.xml").read_text()
+
+
+def test_another_bug_in_the_run_of_a_case_fails_in_a_nights_junit_file():
+    written(replace(RUN, options={"bug": "stale-reads"}), bug=Bug(promises=("cluster.single_leader",)), known="T-1")
+    results = night()
+    assert (results.exit_code, results.verdicts) == (1, {"valid": 1})
+    failures = ElementTree.parse("store/latest-night/junit.xml").findall("*/failure")
+    assert ["stale read" in failure.get("message") for failure in failures] == [True]
 
 
 def test_a_case_that_cannot_be_judged_fails_a_night_and_a_session(pytester):

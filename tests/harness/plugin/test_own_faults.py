@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 pytest_plugins = ["pytester"]
 
 CONFTEST = """
@@ -52,3 +54,40 @@ def test_a_test_knows_the_faults_of_its_file_and_of_conftest_and_no_others(pytes
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile(test_a=TESTS, test_b=OTHER_FILE)
     pytester.runpytest("--cluster-seed=1").assert_outcomes(passed=4)
+
+
+ADMINISTERED = """
+from dataclasses import replace
+import kingslayer
+from kingslayer.clusters.systems.memory.system import Memory
+
+@kingslayer.fault
+def reload(node): ...
+
+async def snapshot(system, node):
+    return {"node": node.name}
+
+class Administered(Memory):
+    info = replace(Memory.info, own_faults=[reload])
+    actions = {"snapshot": snapshot}
+"""
+SUITE = ("--cluster=3", "--cluster-system=administered:Administered", "--cluster-seed=1", "--cluster-rate=20")
+
+
+def unperformed(result):
+    return [line.split(": ")[1] for line in result.outlines if line.startswith("not performed: ")]
+
+
+@pytest.mark.slow
+def test_the_short_suite_performs_own_faults_and_actions_or_names_them(pytester):
+    """A fault in conftest.py belongs to no system, so it is used only by name."""
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(administered=ADMINISTERED)
+    pytester.syspathinsert()
+    short_suite = [item.name for item in pytester.inline_genitems(*SUITE)[0]]
+    assert "test_workload[own-faults]" in short_suite
+
+    result = pytester.runpytest(*SUITE, "-k", "own-faults")
+    assert (result.ret, unperformed(result)) == (0, ["shared"])
+    result = pytester.runpytest(*SUITE, "-k", "[register]", "--cluster-nemesis=pause")
+    assert (result.ret, unperformed(result)) == (0, ["snapshot", "reload", "shared"])

@@ -14,7 +14,6 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import mark_known, read_case
 from kingslayer.harness.findings.checkout import portable
-from kingslayer.harness.findings.known import read_known
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.options.config import RunConfig
@@ -95,16 +94,23 @@ def test_a_bug_after_a_kill_does_not_hide_one_after_a_late_release(pytester):
 
 
 def test_a_test_can_expect_the_anomaly_of_a_known_bug(pytester):
-    """The entry has no conditions, so it also gets a warning."""
-    Path("known.toml").write_text(f'[[finding]]\nsystem = "{SYSTEM}"\nversion = "1"\nkind = "stale read"')
+    written(RUN, bug=STALE, known="T-1")
     pytester.makepyfile(
         "import kingslayer, pytest\ndef test_plain(run_workload): run_workload(time_limit=1)\n"
         "def test_expected(run_workload): pytest.raises(kingslayer.AnomalyFound, run_workload, time_limit=1)"
     )
-    pytester.runpytest(*CLUSTER).assert_outcomes(passed=1, xfailed=1)
-    warnings = []
-    read_known(Path("known.toml"), warnings.append)
-    assert gives(*warnings, "hides", "stale read")
+    pytester.runpytest(*CLUSTER, "-k", "test_plain or test_expected").assert_outcomes(passed=1, xfailed=1)
+
+
+def test_a_case_with_a_wide_mark_runs_and_fails_until_triage_has_written_a_narrow_one(pytester):
+    build("panics")
+    written(replace(RUN, nemesis=("kill",), time_limit_s=6.0), bug=Bug(promises=("cluster.no_crash",)), known="T-1")
+    wide = pytester.runpytest("regressions", *CLUSTER)
+    wide.assert_outcomes(failed=1)
+    assert gives(wide.stdout.str(), "too wide", "triage")
+
+    kingslayer("triage", "--yes", "store/latest-session")
+    assert pytester.runpytest("regressions", *CLUSTER).parseoutcomes().keys() & {"failed", "xfailed"} == {"xfailed"}
 
 
 @pytest.mark.parametrize(("workload", "absent"), [("register", 0), ("lock", 1)])

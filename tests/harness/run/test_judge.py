@@ -203,6 +203,19 @@ def test_an_error_of_the_user_s_own_is_passed_on() -> None:
         judge(GOOD, [Crashes(ContractError("values must be numbers"))])
 
 
+@pytest.mark.parametrize("order", [1, -1])
+def test_such_an_error_takes_back_the_anomalies_of_clients_and_none_of_the_nodes(order: int) -> None:
+    refusing = Crashes(ContractError("values must be numbers"))
+    with pytest.raises(ContractError):
+        judge(GOOD, [INVALID, refusing][::order])
+
+    crash = Anomaly(checker="server ends", kind="server crashed", summary="s", witness=(0,))
+    of_nodes = SimpleNamespace(name="server ends", check=lambda _: Verdict(status="invalid", anomalies=(crash,)))
+    summary = judge(GOOD, [INVALID, of_nodes, refusing][::order])
+    assert [anomaly.kind for anomaly in summary.anomalies] == ["server crashed"]
+    assert "values must be numbers" in summary.reasons
+
+
 def test_the_summary_holds_what_the_judge_was_told(tmp_path: Path) -> None:
     """Counts, faults, engine, seed, store and remarks come through."""
     summary = judge(GOOD, [VALID], remarks=["late"], parse_s=1.23456, seed=7, store=tmp_path)

@@ -78,7 +78,8 @@ def test_an_old_list_before_an_election_undoes_no_removal(tmp_path):
 
 
 def test_a_joiner_that_crashes_after_its_restart_is_accused(tmp_path):
-    states = standing_after(tmp_path, "asserts-one-start", "invalid", ", restarts_joiner_ms = 800")
+    """The wait ends with the join. A short one would kill a slow server before it has written anything."""
+    states = standing_after(tmp_path, "asserts-one-start", "invalid", ", restarts_joiner_ms = 60_000")
     assert states[cluster.NO_CRASH] is PromiseState.BROKEN
 
 

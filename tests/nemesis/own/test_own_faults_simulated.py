@@ -183,3 +183,10 @@ def wipe(node):
     assert command(tmp_path, "replay", str(case), *load).returncode == 1
     refused = command(tmp_path, "replay", str(case))
     assert (refused.returncode, "--load" in refused.stderr) == (2, True)
+
+
+def test_a_heal_after_which_the_proof_stays_true_is_an_error_of_the_run():
+    result = run(MARK.replace("marked.discard(node.name)", "pass") + PROOF % "node.name in marked")
+    assert (result.summary.verdict, result.summary.cause) == ("error", "fault-unverified")
+    assert not result.summary.anomalies
+    assert not result.history.faults[0].gone

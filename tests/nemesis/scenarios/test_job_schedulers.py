@@ -67,6 +67,13 @@ def test_a_key_that_no_request_names_is_an_error(tmp_path):
     assert gives(" ".join((done.stdout + done.stderr).split()), "'lock'", "[lease]")
 
 
+def test_try_shows_the_requests_that_contain_the_key(tmp_path):
+    """The fenced job contains the key, too, but changes another key."""
+    done = kingslayer(tmp_path, "try", described(tmp_path, "plain"), "--backend=netns", "--nodes=2")
+    assert done.returncode == 0, done.stderr
+    assert gives(" ".join(done.stdout.split()), "on lease:a", "on jobs"), done.stdout
+
+
 @pytest.mark.parametrize("design", ["pool", pytest.param("buffered", marks=pytest.mark.soak)])
 def test_without_a_record_a_fenced_design_is_neither_accused_nor_proved(design, tmp_path):
     summary = played(tmp_path, design, "leader-writes-late", "valid", fencing=True)

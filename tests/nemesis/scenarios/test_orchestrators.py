@@ -109,6 +109,25 @@ def test_a_leader_may_exit_when_it_loses_its_lease(tmp_path):
     assert '"kind":"pause"' in (tmp_path / "store/latest/takeover.jsonl").read_text()
 
 
+def test_a_takeover_is_measured_again_once_a_standby_has_caught_up(tmp_path):
+    run = judged(
+        tmp_path,
+        scheduler(tmp_path, "catches-up", top=""),
+        *SMALL,
+        "--nodes=3",
+        "--nemesis=leader-stays-dead",
+        limit_s=1,
+    )
+    assert gives(run.done.stderr, "took over", "paused")
+
+
+def test_the_logs_are_kept_if_no_takeover_comes(tmp_path):
+    file = scheduler(tmp_path, "never-catches-up", top="")
+    done = kingslayer(tmp_path, "run", file, *SMALL, "--nodes=3", "--nemesis=leader-stays-dead")
+    assert (done.returncode, "`ttl_s = 2`" in done.stderr) == (4, True), done.stderr
+    assert any("not caught up" in log.read_text() for log in tmp_path.glob("store/*/2*/nodes/n*/server.log"))
+
+
 PAUSED_LEADER = '[[fault]]\nkind = "pause"\nat = 1\nlasts = 4\nparams = { target = "leader" }\n'
 
 

@@ -20,7 +20,7 @@ SINGLE = Store(name="db", members=("db",))
 
 
 def steps(scenario, missing=(), **facts):
-    of_topology = {name: facts.pop(name) for name in ("stores", "is_orchestrator") if name in facts}
+    of_topology = {name: facts.pop(name) for name in ("stores", "is_orchestrator", "may_share_jobs") if name in facts}
     config = RunConfig(system="any", nodes=3, nemesis=(scenario,), seed=1)
     return plan_run(config, missing, topology=replace(ANY_ORCHESTRATOR, **of_topology), timings=Timings(**facts)).steps
 
@@ -45,6 +45,12 @@ def test_a_dead_member_waits_for_a_write_from_after_the_lease():
     progress.call(now_s=0)
     progress.ended("ok")
     assert progress.call(now_s=0).value["after_s"] > 3
+
+
+def test_only_nodes_that_may_share_jobs_get_their_updates_delayed():
+    assert not any(step.params.get("updates") for step in steps("statement-fails-once"))
+    first, *_ = steps("statement-fails-once", may_share_jobs=True, stores=[Store(name="db", members=("db",))])
+    assert (first.kind, first.params["updates"], first.params["nodes"]) == ("statement", True, ["n1", "n2", "n3"])
 
 
 def test_a_long_lease_gets_few_takeovers():

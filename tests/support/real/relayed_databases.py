@@ -102,6 +102,12 @@ class Relayed(StatementRelay):
             self.release()
             self.aim = StatementAim(action, [HOST], statements, 600, leaves_open)
 
+    def arm_at_lease(self, action, key):
+        """End the last fault, and hit each request that names a key."""
+        with self._lock:
+            self.release()
+            self.take_aim(StatementAim(action, [HOST], naming=key))
+
     def _serve(self):
         while not self._stop.wait(0.001):
             with self._lock:

@@ -43,6 +43,7 @@ class Barrier:
         self.is_cut_short = False
         self._progress: dict[str, tuple[float, Stage]] = {}
         self._changed = asyncio.Condition()
+        self._failure: Exception | None = None
 
     @property
     def workloads(self) -> list[str]:
@@ -59,6 +60,12 @@ class Barrier:
         assert workload not in self._progress
         self._progress[workload] = (0, Stage.NEW)
 
+    async def fail(self, failure: Exception) -> None:
+        """Raise the failure of the host's boot in each run that waits, or comes to wait."""
+        self._failure = failure
+        async with self._changed:
+            self._changed.notify_all()
+
     async def reach(self, workload: str, stage: Stage, faults_done: float = 0) -> None:
         """Note how far the run of a workload has come, and wait for the others."""
         if stage >= Stage.CLIENTS_STOPPED:
@@ -67,4 +74,6 @@ class Barrier:
         self._progress[workload] = max(progress, self._progress[workload])
         async with self._changed:
             self._changed.notify_all()
-            await self._changed.wait_for(lambda: min(self._progress.values()) >= progress)
+            await self._changed.wait_for(lambda: self._failure or min(self._progress.values()) >= progress)
+        if self._failure:
+            raise self._failure

@@ -134,12 +134,14 @@ class Pace:
         boot_s: float,
         acknowledged: Callable[[float, str], None],
         is_disturbed: Callable[[], bool],
+        has_failed_heal: Callable[[], bool],
         gates: Gates,
         barrier: Barrier,
         recovery_s: Callable[[], float],
         lease_s: float = 0.0,
     ) -> None:
         self._recovery_s = recovery_s
+        self._has_failed_heal = has_failed_heal
         self._barrier = barrier
         self._reach = partial(barrier.reach, config.workload)
         self._acknowledged = acknowledged
@@ -401,6 +403,8 @@ class Pace:
         """Wait for restarted servers, and then for a new write. `after` names the fault, for the message."""
         await asyncio.gather(*map(self._await_restart, [*self._starts]))
         await self._reach(Stage.RESTARTED, faults_done)
+        if self._has_failed_heal():  # the fault goes on, so no write need succeed
+            return
         wanted = [traits_of(self._workload).stores, *([self._scripts.recovered_by] if self._scripts else [])]
         await self._await_successes(wanted, since_ns, after, self._recovery_s())
 

@@ -33,6 +33,7 @@ from kingslayer.nemesis.scenarios.traits import ranked, unranked
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
+from kingslayer.promises import store_situations
 from kingslayer.workloads.holds.kept import kept_script_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.source import ScriptSource
@@ -46,6 +47,7 @@ OF_STORES: Final = frozenset(("watch", "keyspace", "txn-append"))
 DISK_FAULTS: Final = frozenset(("disk", "power"))
 NO_SERVICE: Final = "it needs a service that the nodes share, such as a database"
 NO_LEASE: Final = "it needs nodes that elect a leader through their store; if yours do, add the table [lease]"
+UNREADABLE_STORE: Final = "it needs a lease in PostgreSQL or Redis, whose requests kingslayer can read"
 STATELESS: Final = "the description says that the nodes are `stateless`"
 
 
@@ -89,7 +91,7 @@ def why_no_episode(scenario: Scenario, system: System, nodes: int, omitted: Mapp
         return NO_LEASE
     readable = tuple(dataclasses.replace(store, system="") for store in topology.stores)
     if episodes_of(plays, dataclasses.replace(ANY_ORCHESTRATOR, stores=readable), names, Timings()):
-        return "it needs a lease in PostgreSQL or Redis, whose requests kingslayer can read"
+        return UNREADABLE_STORE
     return "it needs a store with several `nodes` that keeps its promises under this fault"
 
 
@@ -223,7 +225,8 @@ def why_unfit(
 
     reasons = [why_unplayable(scenario, system, nodes, impossible)]
     if not any(reasons):
-        reasons.append(why_no_episode(scenario, system, nodes, unmixed(system, impossible)))
+        why_none = why_no_episode(scenario, system, nodes, unmixed(system, impossible))
+        reasons.append(_why_out_of_reach(scenario, system) or why_none)
     damages_data = any(Effect.DAMAGES_DATA in family(name).effects for name in scenario.families())
     if damages_data and not info.detects_damage:
         reasons.append(
@@ -238,6 +241,12 @@ def why_unfit(
     if facts.failover and not promises_failover(system):
         reasons.append("it needs a cluster that fails over; if yours does, set `available`")
     return "; and ".join(filter(None, reasons))
+
+
+def _why_out_of_reach(scenario: Scenario, system: System) -> str:
+    """Return why no situation of a scenario can be reached over this system's stores; otherwise ""."""
+    families = {row.family for row in store_situations.ROWS if row.episode in scenario.facts.plays}
+    return UNREADABLE_STORE if families == {"statement"} and not topology_of(system).has_readable_store else ""
 
 
 def _why_irrelevant(scenario: Scenario, system: System) -> str:

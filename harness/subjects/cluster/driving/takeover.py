@@ -11,7 +11,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 import msgspec
 
@@ -37,6 +37,8 @@ LEASES_MAX: Final = 3
 """How many stated leases to wait for. A standby may ask for the lease only as often as it lasts."""
 SESSION_S_MAX: Final = 10.0
 """How long to wait after the paused leader was killed. A lock that ends with its connection is free at once."""
+SETTLE_S: Final = 15.0
+"""How long a cluster runs undisturbed before a second try. A standby may first have to catch up with the leader."""
 LONG_S: Final = 8.0
 """From this takeover time on, the user is told how to shorten it."""
 
@@ -47,11 +49,27 @@ class Takeover(msgspec.Struct, frozen=True):
     Attributes:
         leads_by_session: they did so only when the leader was dead, and not while it was paused.
         waited_in_vain_s: if they never did, how long the leader was away.
+        settle_s: how long a new cluster must run before a standby can take over.
+        lasted_s: how long the takeover took that was measured. `seconds` is at least the stated lease.
     """
 
     seconds: float = 0.0
     leads_by_session: bool = False
     waited_in_vain_s: float = 0.0
+    settle_s: float = 0.0
+    lasted_s: float = 0.0
+
+    def sentence(self, lease: LeaderLease | None) -> str:
+        """Say how long the lease really lasted, and whether that contradicts the description; empty if unmeasured."""
+        if not self.lasted_s:
+            return ""
+        text = f"another node took over {self.lasted_s:g} s after the leader was"
+        text += " killed" if self.leads_by_session else " paused"
+        if lease is None or self.leads_by_session:
+            return text
+        # A leader may have been about to renew its lease, and a standby may ask only once in each lease.
+        is_plausible = lease.ttl_s / LEASES_MAX <= self.lasted_s <= 2 * lease.ttl_s + 1
+        return text if is_plausible else f"{text}, so `ttl_s = {lease.ttl_s:g}` in [lease] is probably wrong"
 
     @property
     def advice(self) -> str:
@@ -61,6 +79,14 @@ class Takeover(msgspec.Struct, frozen=True):
         return ""
 
 
+class _Attempt(NamedTuple):
+    """A fault at the leader, how long to wait for a successor, and how long to wait before."""
+
+    kind: str
+    limit_s: float
+    settle_s: float = 0.0
+
+
 class NoTakeover(ContractError):
     """No standby has replaced the leader of a new cluster. Each test of a takeover would wait in vain, too."""
 
@@ -68,7 +94,7 @@ class NoTakeover(ContractError):
 
     def __init__(self, waited_s: float, lease: LeaderLease | None) -> None:
         if lease:
-            advice = f"check `ttl_s = {lease.ttl_s:g}` in [lease]"
+            advice = f"see in the standbys' logs why they wait, and check `ttl_s = {lease.ttl_s:g}` in [lease]"
         else:
             advice = (
                 'if the lease lasts longer, add a line such as this at the top: lease = { key = "lock", ttl_s = 60 }'
@@ -123,16 +149,19 @@ async def _locked(name: str) -> AsyncIterator[IO[bytes] | None]:
 
 async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, missing: Collection[str]) -> Takeover:
     """Pause the leader until another node leads. If none does, kill it. `missing` are the faults to do without."""
-    leader = await _first_leader(cluster)
     ttl_s = cluster.info.lease.ttl_s if cluster.info.lease else 0.0
     expiry_s = LEASES_MAX * ttl_s + SESSION_S_MAX if ttl_s else PAUSE_S_MAX
-    limits_s = {"pause": expiry_s, "kill": expiry_s if "pause" in missing else SESSION_S_MAX}
-    limits_s = {kind: limit_s for kind, limit_s in limits_s.items() if kind not in missing}
-    if leader is None or not limits_s:
+    attempts = [_Attempt("pause", expiry_s)]
+    if ttl_s:
+        attempts.append(_Attempt("pause", expiry_s, settle_s=SETTLE_S))
+    attempts.append(_Attempt("kill", expiry_s if "pause" in missing else SESSION_S_MAX))
+    attempts = [attempt for attempt in attempts if attempt.kind not in missing]
+
+    leader = await _first_leader(cluster)
+    if leader is None or not attempts:
         return Takeover()
 
     loop = asyncio.get_running_loop()
-    others = [name for name in cluster.names if name != leader]
     faults = Nemesis(cluster)
     with closing(Recorder(folder / HISTORY)) as recorder:
 
@@ -140,16 +169,20 @@ async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, mis
             recorder.record(NEMESIS, "invoke", call.f, None, call.key, call.value)
             recorder.record(NEMESIS, "ok", call.f, None, call.key, await faults.invoke(call))
 
-        for number, (kind, limit_s) in enumerate(limits_s.items()):
+        for number, (kind, limit_s, settle_s) in enumerate(attempts):
+            if settle_s:
+                await asyncio.sleep(settle_s)
+                leader = await _first_leader(cluster) or leader
             try:
                 await perform(Call(INJECT, number, {"kind": kind, "target": "one", "nodes": [leader]}))
                 start_s = loop.time()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(limit_s):
-                        await until_one_leads(cluster, others, guess)
+                        await until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
+                    lasted_s = max(POLL_S, round(loop.time() - start_s, 1))
                     # A part of the lease had passed when the fault began. The next fault may meet a whole one.
-                    seconds = max(POLL_S, ttl_s, round(loop.time() - start_s, 1))
-                    return Takeover(seconds, leads_by_session=number > 0)
+                    by_session = kind == "kill" and number > 0
+                    return Takeover(max(ttl_s, lasted_s), by_session, settle_s=settle_s, lasted_s=lasted_s)
             finally:
                 await perform(Call(HEAL, number, {"kind": kind}))
     return Takeover(waited_in_vain_s=expiry_s)

@@ -21,7 +21,8 @@ from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.judging.alarms import FAILED_ASSERTION, Alarm, Alarms, shortage
+from kingslayer.harness.subjects.cluster.judging.alarm import Alarm
+from kingslayer.harness.subjects.cluster.judging.alarms import FAILED_ASSERTION, Alarms, shortage
 from kingslayer.harness.subjects.cluster.judging.stacks import LINE_CHARS_MAX
 from kingslayer.history.op import LOG, SEARCHED
 

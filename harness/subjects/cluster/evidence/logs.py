@@ -17,13 +17,16 @@ import msgspec
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import Node
-from kingslayer.checkers.every_run.log_patterns import Searched
+from kingslayer.checkers.every_run.crashes import cause_in
+from kingslayer.checkers.every_run.log_patterns import KERNEL, Searched
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.judging.alarms import Alarm, Alarms
+from kingslayer.harness.subjects.cluster.evidence.child_crashes import ChildCrashes
+from kingslayer.harness.subjects.cluster.judging.alarm import Alarm
+from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
 from kingslayer.harness.subjects.cluster.judging.notes import LogNotes
 from kingslayer.history.dated_log import Arrivals, arrival_ns
 from kingslayer.history.op import LOG, SEARCHED
@@ -33,7 +36,9 @@ CHUNK_BYTES: Final = 4 << 20
 OVERLAP_BYTES: Final = 64 << 10
 """The overlap between chunks, so that no message is cut in two."""
 LINES_MAX: Final = 20
-"""The maximum number of panics or similar messages recorded per kind and log, between two nemesis operations."""
+"""How often the same panic or similar message is recorded per log, between two nemesis operations."""
+CAUSES_MAX: Final = 500
+"""Beyond this many different messages from one place, the others are recorded as one alarm that no mark can know."""
 EXCERPT_BYTES: Final = 16 << 10
 """How much is saved from an alarm that precedes the saved tail, to keep its stack trace."""
 
@@ -67,23 +72,52 @@ async def fetch_logs(
     """
     alarm_finder = Alarms(cluster.system)
     for name, node in cluster.machines.items():
+        is_judged = recorder is not None and name in cluster.nodes  # a service is not under test
+        children = await _crashed_children(node, alarm_finder, recorder if is_judged else None)
         for log in cluster.system.logs:
             try:
                 tail = await _save_tail(node, log, folder, recorder)
-                if recorder is None or name in cluster.services:  # a service is not under test
+                if recorder is None or not is_judged:
                     continue
                 borders = [offset for path, offset in sizes if path == f"{name}/{log}"]
                 notes = LogNotes(alarm_finder, last_start=max(cluster.log_ends.get((name, log), ()), default=0))
-                kept_alarms = await _capped(search(node, log, tail.end, alarm_finder, notes), borders)
+                found = search(node, log, tail.end, alarm_finder, notes)
+                kept_alarms = await capped(children.matched(found, log, tail.arrivals, tail.end), borders)
                 await _save_excerpts(node, log, kept_alarms, tail, folder)
             except HarnessError as error:
                 warn(f"cannot fetch {log} of {name}: {error}")
-                if recorder is not None and name in cluster.nodes:
+                if recorder is not None and is_judged:
                     recorder.record(f"{SEARCHED}:{name}", "info", SEARCHED, name, log, None, error=error.message)
             else:
                 _record_alarms(cluster, name, log, kept_alarms, tail, recorder)
                 searched = msgspec.to_builtins(Searched(tail.end, notes=notes.found()))
                 recorder.record(f"{SEARCHED}:{name}", "ok", SEARCHED, name, log, searched)
+        if recorder is not None:
+            await _record_children(cluster, node, children, recorder)
+
+
+async def _crashed_children(node: Node, alarms: Alarms, recorder: Recorder | None) -> ChildCrashes:
+    """Ask a node's kernel for the crashes of the server's children. If it cannot be asked, record that."""
+    # Only the servers on real nodes have children.
+    if recorder is None or not isinstance(node, RemoteNode):
+        return ChildCrashes((), 0, alarms)
+    try:
+        crashes, why_unwatched = await node.child_crashes()
+    except HarnessError as error:
+        crashes, why_unwatched = (), error.message
+    if why_unwatched:
+        recorder.record(f"{SEARCHED}:{node.name}", "info", SEARCHED, node.name, KERNEL, None, error=why_unwatched)
+    return ChildCrashes(crashes, recorder.now_ns(), alarms)
+
+
+async def _record_children(cluster: Cluster, node: Node, children: ChildCrashes, recorder: Recorder) -> None:
+    """Record the crashes of children that no log reports."""
+    for (time_ns, crash), alarm in await children.unlogged(node):
+        # A crash during the boot counts, too.
+        value = alarm.value(KERNEL) | {"time_ns": max(0, time_ns), "born_ns": max(0, time_ns - crash.lived_ns)}
+        if cluster.outage:
+            value["shortage"] = cluster.outage
+        recorder.record(f"{LOG}:{node.name}", "ok", LOG, node.name, None, value)
 
 
 async def _save_tail(node: Node, log: str, folder: RunFolder, recorder: Recorder | None) -> _Tail:
@@ -165,12 +199,22 @@ async def search(node: Node, log: str, size: int, alarms: Alarms, notes: LogNote
                 yield alarm._replace(at=read_start + alarm.at)
 
 
-async def _capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
-    """Return at most LINES_MAX alarms of each kind from each section between the offsets in `borders`."""
-    groups: dict[tuple[int, Alarm], list[Alarm]] = defaultdict(list)
+async def capped(alarms: AsyncIterator[Alarm], borders: Sequence[int]) -> list[Alarm]:
+    """Return at most LINES_MAX alarms of each crash from each section between the offsets in `borders`."""
+    groups: dict[tuple[int, Alarm], dict[str, list[Alarm]]] = defaultdict(dict)
     async for alarm in alarms:
         section = sum(border <= alarm.at for border in borders)
         # The kind includes all that may excuse an alarm, so that excused ones cannot displace another.
-        kind = alarm._replace(line="", at=0, place="", trace=(), position="", shortage=alarm.shortage.lower())
-        groups[section, kind][LINES_MAX - 1 :] = [alarm]  # appends, or replaces the last alarm of a full group
-    return sorted((alarm for group in groups.values() for alarm in group), key=lambda alarm: alarm.at)
+        kind = alarm._replace(line="", at=0, shortage=alarm.shortage.lower())
+        by_cause = groups[section, kind]
+
+        cause = cause_in(alarm.line)
+        if cause not in by_cause and len(by_cause) >= CAUSES_MAX:
+            # It keeps its line, so that it keeps its excuses. A mark for any of the other messages does not match it.
+            by_cause.setdefault("", [alarm._replace(line=f"{alarm.line} (and further different messages)")])
+            continue
+        same = by_cause.setdefault(cause, [])
+        same[LINES_MAX - 1 :] = [alarm]  # appends, or replaces the last alarm of a full group
+
+    kept = (alarm for by_cause in groups.values() for same in by_cause.values() for alarm in same)
+    return sorted(kept, key=lambda alarm: alarm.at)

@@ -22,6 +22,7 @@ from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.signals.interrupt import Interrupted, unless
 from kingslayer.harness.subjects.cluster.experiment.channel import Channels
+from kingslayer.harness.subjects.cluster.experiment.conditions import Outcome, outcome_of
 from kingslayer.harness.subjects.cluster.experiment.finishing import finish
 from kingslayer.harness.subjects.cluster.experiment.loops import Wait
 from kingslayer.harness.subjects.cluster.experiment.pending import Pending
@@ -290,17 +291,28 @@ class Experiment:
         return self._wait(self._logs.text(self._machines.named(node)))
 
     def eventually(self, condition: Callable[[], T], within_s: float = WITHIN_S) -> T:
-        """Call a function until its result is true and none of its assertions fails. Return that result."""
-        __tracebackhide__ = True
+        """Call a function until its result is true and none of its assertions fails. Return that result.
 
-        def attempt() -> tuple[T | None, str]:
+        A function that only asserts, and has no `return` with a value, is called until its assertions hold.
+        """
+        __tracebackhide__ = True
+        outcome = outcome_of(condition)
+
+        def attempt() -> tuple[list[T] | None, str]:
             try:
                 result = condition()
             except AssertionError as error:
                 return None, str(error) or "a failed assertion"
-            return result, repr(result)
+            if outcome is Outcome.NOTHING:
+                raise UsageError(
+                    "the function that `eventually` got has neither an `assert` nor a `return` with a value",
+                    "return what you wait for, or end the function with `return True`",
+                )
+            is_met = bool(result) or outcome is Outcome.ASSERTIONS
+            return [result] if is_met else None, repr(result)  # in a list, None counts as a result
 
-        return self._poll(attempt, "a condition", within_s)
+        (result,) = self._poll(attempt, "a condition", within_s)
+        return result
 
     def wait_for_recovery(self) -> None:
         """Wait until restarted servers serve, and the load has stored something new. Heal the faults first."""
@@ -325,11 +337,13 @@ class Experiment:
         if not has_load:
             self._cluster.traffic.stops.add(TEST)
 
-    def end(self, failure: BaseException | None) -> None:
-        """Record a failed assertion, heal all faults, and let the run go on to its final operations."""
+    def record_failure(self, failure: BaseException) -> None:
+        """Record a failed assertion at this moment."""
+        self._in_loop(self._record_failure(failure))
+
+    def end(self) -> None:
+        """Heal all faults, and let the run go on to its final operations."""
         try:
-            if failure is not None:
-                self._in_loop(self._record_failure(failure))
             self.heal()
             for pending in self._pending:
                 pending.answer()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
@@ -17,12 +18,27 @@ from kingslayer.harness.subjects.cluster.experiment import loops
 from kingslayer.harness.subjects.cluster.experiment.api import Experiment, RunEnded
 from kingslayer.harness.subjects.cluster.experiment.subject import ExperimentSubject
 from kingslayer.options.config import RunRecord
+from kingslayer.text.printable import visible
 
 T = TypeVar("T")
 
 
 class _TestRaised(ContractError):
     """The test has raised an exception of its own."""
+
+
+def _raised(error: BaseException) -> _TestRaised:
+    return _TestRaised(visible(f"the test raised {describe(error)}"))
+
+
+class Ending(Enum):
+    """What an exception of a test means."""
+
+    SKIPPED = auto()
+    ASSERTION_FAILED = auto()
+    RAISED = auto()
+    STOPPED = auto()
+    """There is no time to finish the run, as after Ctrl-C."""
 
 
 class Loop(Protocol):
@@ -43,16 +59,21 @@ class DirectedRun:
     """One run of an ExperimentSubject. Enter `block`, and then call `judge`, however the block has ended.
 
     Args:
-        is_failure: whether an exception fails the test as an `assert` does.
+        ending_of: classifies an exception of the test.
+
+    Attributes:
+        has_test_failed: whether the run has recorded a failure of its test.
     """
 
     def __init__(
-        self, run: Run, subject: ExperimentSubject, cluster: Loop, is_failure: Callable[[BaseException], bool]
+        self, run: Run, subject: ExperimentSubject, cluster: Loop, ending_of: Callable[[BaseException], Ending]
     ) -> None:
         self._run = run
         self._subject = subject
         self._cluster = cluster
-        self._is_failure = is_failure
+        self._ending_of = ending_of
+        self._experiment: Experiment | None = None
+        self.has_test_failed = False
         self._recording: asyncio.Task[RunRecord] | None = None
 
     @property
@@ -66,23 +87,37 @@ class DirectedRun:
 
     @contextmanager
     def block(self, *, has_load: bool) -> Iterator[Experiment]:
-        """Lend the run to a test. An exception that is no failed assertion stops the run, and is raised again."""
+        """Lend the run to a test. However the block ends, the run is finished, unless it must stop at once."""
         __tracebackhide__ = True
         is_simulated = is_virtual(self._subject.config)
         sharing = loops.in_turns(self._cluster.wait) if is_simulated else loops.in_background(self._cluster.loop)
         with sharing as wait:
             experiment = Experiment(self._run, self._subject, wait, self._is_failure)
+            self._experiment = experiment
             try:
                 experiment.begin(has_load=has_load)
                 yield experiment
             except BaseException as error:
-                if self._is_failure(error):
-                    self._end(experiment, error, wait)
-                else:
+                if isinstance(error, FaultError | RunEnded) or self._ending_of(error) is Ending.STOPPED:
                     experiment.abandon()
                     wait(self._stop(error))
+                else:
+                    self.note(error)
+                    self._end(experiment, wait)
                 raise
-            self._end(experiment, None, wait)
+            self._end(experiment, wait)
+
+    def note(self, error: BaseException) -> None:
+        """Record an exception of the test, while it is in the block. The run goes on."""
+        assert self._experiment is not None
+        ending = self._ending_of(error)
+        if ending is Ending.ASSERTION_FAILED:
+            self._experiment.record_failure(error)
+        elif ending is not Ending.SKIPPED:
+            # Only the final operations can show lost data, so the run fails after them.
+            self._subject.at_end.callback(self._run.stop.fail, _raised(error))
+        if ending is not Ending.SKIPPED:
+            self.has_test_failed = True
 
     def judge(self) -> Result:
         """Let the run end, and return its result. If it has no verdict, raise as `Run.execute` does."""
@@ -96,10 +131,13 @@ class DirectedRun:
                 raise
             return Result(folder, folder.history(), summary, record)
 
-    def _end(self, experiment: Experiment, failure: BaseException | None, wait: loops.Wait) -> None:
+    def _is_failure(self, error: BaseException) -> bool:
+        return self._ending_of(error) is Ending.ASSERTION_FAILED
+
+    def _end(self, experiment: Experiment, wait: loops.Wait) -> None:
         try:
             with suppress(FaultError, RunEnded):  # the history has it, and so will the verdict
-                experiment.end(failure)
+                experiment.end()
         except BaseException as error:
             wait(self._stop(error))
             raise
@@ -118,7 +156,7 @@ class DirectedRun:
         if isinstance(error, FaultError):
             stop.fail(error)
         elif isinstance(error, Exception):
-            stop.fail(_TestRaised(f"the test raised {describe(error)}"))
+            stop.fail(_raised(error))
         else:
             stop.set()
 

@@ -9,14 +9,17 @@ from __future__ import annotations
 import re
 import signal
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from fnmatch import fnmatchcase
+from typing import Final
 
 from kingslayer.api.errors import ContractError
-from kingslayer.api.nodes import ServerEnd
+from kingslayer.api.nodes import ChildCrash, ServerEnd
 from kingslayer.api.protocols import HasLogPatterns
 from kingslayer.api.system_info import info_of
 from kingslayer.checkers.every_run.log_patterns import DATA_RACE
 from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH, CRASH_SIGNALS, EndedEvent
+from kingslayer.checkers.words import how_ended
+from kingslayer.harness.subjects.cluster.judging.alarm import Alarm
 from kingslayer.harness.subjects.cluster.judging.fatal_signals import signals_in
 from kingslayer.harness.subjects.cluster.judging.last_error import LastError, last_error
 from kingslayer.harness.subjects.cluster.judging.python_alarms import bugs_in
@@ -25,13 +28,17 @@ from kingslayer.harness.subjects.cluster.judging.stacks import (
     FRAMES_MAX,
     LINE_CHARS_MAX,
     TRACE_BYTES,
+    asserting_function,
     origin_after,
     without_frames,
 )
+from kingslayer.harness.subjects.cluster.judging.survival import survived_by, without_reports
 
 LAST_LINES: Final = 5
 """How many of its last log lines are quoted for a server that has ended."""
 FAILED_ASSERTION: Final = "failed assertion"
+NAME_CHARS_MAX: Final = 15
+"""The length at which Linux cuts the name of a process."""
 
 _JAVA_BUGS: Final = (
     r"NullPointer|IllegalState|\w*IndexOutOfBounds|ClassCast|Arithmetic|ConcurrentModification|NoSuchElement|"
@@ -94,50 +101,13 @@ SHORTAGE: Final = re.compile(
 _RUST_HEADER: Final = "stack backtrace:"
 
 
-class Alarm(NamedTuple):
-    """A log message that indicates a bug, such as a panic or a failed assertion.
-
-    Attributes:
-        pattern: the name of the pattern that it matches.
-        line: the message. A multi-line message is shortened to its first and last lines.
-        at: the offset of its first line, in bytes.
-        is_own: whether the pattern is one of the system's `log_patterns`.
-        shortage: the environment error that the message mentions, such as "no space left"; "" if none.
-        is_excused: whether the message matches `log_excuses`, the patterns that the system declares harmless.
-        place: the function that panicked or failed its assertion; "" if the log has no stack trace.
-        is_bare: whether the pattern needs a stack trace as a second sign, and none follows.
-        trace, position: as in Crash.
-        signal: the fatal signal that the line reports; 0 for any other alarm.
-    """
-
-    pattern: str
-    line: str
-    at: int
-    is_own: bool
-    shortage: str
-    is_excused: bool
-    place: str = ""
-    is_bare: bool = False
-    trace: tuple[str, ...] = ()
-    position: str = ""
-    signal: int = 0
-
-    def value(self, log: str, offset: int = 0) -> dict[str, object]:
-        """Return this log message as the value of a history event. `offset` is added to its position in the log."""
-        value = self._asdict() | {"log": log, "at": offset + self.at}
-        for optional in ("trace", "position", "signal"):
-            if not value[optional]:
-                del value[optional]
-        return value
-
-
 class Alarms:
     """Searches server logs for panics, failed assertions and other signs of bugs.
 
     A system can add patterns with `log_patterns`, and declare messages harmless with `log_excuses`.
 
     Raises:
-        ContractError: a pattern of the system is not a regular expression, or `stops_by_design` is wrong.
+        ContractError: a pattern of the system is not a regular expression, or another declaration is wrong.
     """
 
     def __init__(self, system: object) -> None:
@@ -151,6 +121,17 @@ class Alarms:
                 f"the system's `stops_by_design` is {self._by_design!r}, which is not a valid value",
                 "give True, or the exit codes with which the server stops on purpose, such as (3,)",
             )
+
+        self._children = info.children_may_crash
+        if isinstance(self._children, str) or not isinstance(self._children, Iterable):
+            raise ContractError(
+                f"the system's `children_may_crash` is {self._children!r}, but must be a list",
+                'give the names of the processes, such as ("ffmpeg",)',
+            )
+
+    def may_crash(self, child: str) -> bool:
+        """Return whether `children_may_crash` names a process. The kernel keeps only the start of a long name."""
+        return any(fnmatchcase(child, name) or child == name[:NAME_CHARS_MAX] for name in self._children)
 
     def excuses(self, text: str) -> bool:
         """Return whether any line matches `log_excuses`, the patterns that the system declares harmless."""
@@ -168,7 +149,10 @@ class Alarms:
         lines = last_lines(end.output)
         # The exit code says more than a line about a signal does.
         alarms = [alarm for alarm in self.find(end.output.encode()) if not alarm.signal]
-        alarm = alarms[-1] if alarms else None
+        # An alarm that the server has survived is a bug of its own, and says nothing about this end.
+        survived = survived_by(end.code, end.output.encode(), alarms)
+        output = without_reports(end.output.encode(), survived).decode(errors="replace")
+        alarm = next((alarm for alarm in reversed(alarms) if alarm not in survived), None)
 
         # `stops_by_design` is True if the server may always stop itself, or else lists the allowed exit codes.
         is_listed = not isinstance(self._by_design, bool) and end.code in self._by_design
@@ -184,13 +168,13 @@ class Alarms:
         has_cause = alarm or end.exception
         error = LastError()
         if not alarm:
-            error = last_error(COLOUR.sub("", end.output).splitlines(), is_by_signal=not 0 <= code < BY_SIGNAL)
+            error = last_error(COLOUR.sub("", output).splitlines(), is_by_signal=not 0 <= code < BY_SIGNAL)
         return EndedEvent(
             time_ns=time_ns,
             code=end.code,
             exception=end.exception,
             born_ns=time_ns - end.lived_ns,
-            log=lines,
+            log=last_lines(output),
             alarm=alarm.line if alarm else "",
             shortage=shortage("\n".join((*lines, alarm.line if alarm else ""))),
             is_excused=is_excused and may_be_deliberate,
@@ -201,6 +185,21 @@ class Alarms:
             trace=alarm.trace if alarm else error.frames,
             report=() if has_cause else error.report,
             mistake="" if has_cause else error.mistake,
+        )
+
+    def of_child(self, crash: ChildCrash, output: str) -> Alarm:
+        """Return a child's crash as an alarm. `output` is what the server's processes printed just before it."""
+        end = self.explain(ServerEnd(0, -crash.signal, output=output), 0)
+        return Alarm(
+            CRASH,
+            f"the child process {crash.name} {how_ended(-crash.signal)}",
+            0,
+            is_own=False,
+            shortage=end.shortage,
+            is_excused=end.is_excused or self.may_crash(crash.name),
+            trace=() if end.alarm else end.trace,  # the trace of an alarm may be that of another process
+            signal=crash.signal,
+            child=crash.name,
         )
 
     def _signal_alarms(self, log: bytes) -> Iterator[Alarm]:
@@ -277,6 +276,9 @@ def _located(alarm: Alarm, log: bytes) -> Alarm:
     text = log[alarm.at : alarm.at + TRACE_BYTES].decode(errors="replace")
     origin = origin_after(COLOUR.sub("", text).splitlines(), 1 if is_assertion else FRAMES_MAX)
     trace = tuple(name for name in origin.trace if not (is_assertion and "0x" in name))
+    # A static or inlined function has no name in a trace, which then begins with a caller such as an event loop.
+    if (function := asserting_function(alarm.line)) and function not in trace:
+        trace = ()
     return alarm._replace(place=origin.place, trace=trace, position=origin.position)
 
 

@@ -19,6 +19,7 @@ from kingslayer.checkers.elections.exclusive import ExclusiveLeader
 from kingslayer.checkers.elections.fencing import Fencing
 from kingslayer.checkers.elections.succession import Succession
 from kingslayer.checkers.elections.work import SingleWorker
+from kingslayer.checkers.elections.work_outage import WorkGoesOn
 from kingslayer.checkers.every_run.availability import Availability
 from kingslayer.checkers.every_run.errors import NoErrors
 from kingslayer.checkers.every_run.own_assertions import OwnAssertions, OwnChecks
@@ -167,7 +168,7 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
         return []
     checkers: list[Checker] = [] if expected.exclusive_s is None else [ExclusiveLeader(expected.exclusive_s)]
     if SINGLE_WORKER.name in expected.promises:
-        checkers.append(SingleWorker(expected.exclusive_s, expected.job_s))
+        checkers += _of_work(expected, [*record.nodes])
     if FENCING.name in expected.promises:
         checkers.append(Fencing())
 
@@ -177,6 +178,30 @@ def _of_leaders(record: RunRecord, workload: workloads.Workload) -> list[Checker
     if (expected.statuses and tests_failover) or workload.name == leadership.NAME:
         checkers.append(Succession([*record.nodes], expected.failover_s, expected.orchestrator))
     return checkers
+
+
+def _of_work(expected: Expected, nodes: Sequence[str]) -> list[Checker]:
+    """Return the checkers that only one node works, and that one does, if the system promises that."""
+    orchestrator = expected.orchestrator
+    single_worker = SingleWorker(
+        tolerance_s=expected.exclusive_s,
+        job_s=expected.job_s,
+        stated=expected.work,
+        has_lease=expected.lease_s is not None,
+        takeover_s=expected.lease_s or (orchestrator.takeover_s if orchestrator else 0.0),
+    )
+    if not (orchestrator and orchestrator.must_go_on):
+        return [single_worker]
+
+    work_goes_on = WorkGoesOn(
+        nodes,
+        orchestrator,
+        failover_s=expected.failover_s,
+        lease_s=expected.lease_s or 0.0,
+        boot_s=expected.boot_s,
+        is_available=expected.available,
+    )
+    return [single_worker, work_goes_on]
 
 
 def _of_answers(record: RunRecord) -> list[Checker]:

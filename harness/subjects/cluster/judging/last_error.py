@@ -100,7 +100,9 @@ def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
         # A server may log a trace, go on, and later exit for another reason.
         is_outdated = not is_by_signal and number is not None and number > stack.last + PLAIN_LINES
         if stack.innermost() and not is_outdated:
-            line = "" if number is None else _with_message(own_lines[number : max(number + 1, stack.first)])
+            line = ""
+            if number is not None and _explains(own_lines, number, stack.first):
+                line = _with_message(own_lines[number : max(number + 1, stack.first)])
             return LastError(line, frames=stack.innermost(), mistake=_mistake(own_lines, number))
 
     line = ""
@@ -116,6 +118,12 @@ def last_error(whole_lines: Sequence[str], *, is_by_signal: bool) -> LastError:
     reported = _report_numbers(own_lines, number)
     report = tuple(whole_lines[position].strip()[:REPORT_LINE_CHARS_MAX] for position in reported)
     return LastError(line, report=report, mistake=_mistake(whole_lines[: len(own_lines)], number))
+
+
+def _explains(lines: Sequence[str], number: int, stack_start: int) -> bool:
+    """Return whether a line may say why a stack trace was printed: it is an error, and the server has not gone on."""
+    between = lines[number + 1 : stack_start]
+    return _is_error(lines[number]) and not any(map(_is_routine, between))
 
 
 def _with_message(lines: Sequence[str]) -> str:

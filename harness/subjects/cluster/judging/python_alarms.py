@@ -35,14 +35,18 @@ class LoggedException(NamedTuple):
         at: the offset of the newline before `text`.
         text: the exception, preceded by the header and traceback of its thread or task if it was uncaught.
         place: the file and the function that raised it.
+        report: the offsets of its whole lines, with its traceback and its header.
         statement: the `assert` that has failed, if the traceback shows it.
+        is_of_thread: it has ended a thread or a task, and not the process.
     """
 
     at: int
     text: bytes
     is_assertion: bool
     place: str
+    report: range
     statement: str = ""
+    is_of_thread: bool = False
 
 
 def bugs_in(log: bytes) -> Iterator[LoggedException]:
@@ -52,7 +56,7 @@ def bugs_in(log: bytes) -> Iterator[LoggedException]:
     """
     for bare in re.finditer(rb"\n(AssertionError\b.*)(?=\n)", log):  # a logger may have dropped the traceback
         if not _CHAINED.match(log, bare.end() + 1):
-            yield LoggedException(bare.start(), bare[1], is_assertion=True, place="")
+            yield LoggedException(bare.start(), bare[1], is_assertion=True, place="", report=range(*bare.span()))
 
     for traceback in _final_tracebacks(log):
         for exception in traceback.exceptions:
@@ -108,11 +112,16 @@ def _as_bug(log: bytes, traceback: _Traceback, exception: re.Match[bytes]) -> Lo
     line_at = exception.start(1)
     frames = log[traceback.frames_at : line_at]
     place = python_place(frames.decode(errors="replace"))
+    header = traceback.uncaught
+    report = range(header.start() if header else log.rfind(b"\n", 0, traceback.frames_at - 1), exception.end(1))
     if _ASSERTION.match(line):
         source = _ASSERT_STATEMENT.search(frames.rpartition(b'File "')[2])
         statement = source[1].decode(errors="replace").partition("  #")[0] if source else ""
-        return LoggedException(log.rfind(b"\n", 0, line_at), line, is_assertion=True, place=place, statement=statement)
-    if traceback.uncaught and _BUG.match(line):
-        header_at = traceback.uncaught.start()
-        return LoggedException(header_at, log[header_at + 1 : line_at] + b"\n" + line, is_assertion=False, place=place)
+        at = log.rfind(b"\n", 0, line_at)
+        return LoggedException(
+            at, line, is_assertion=True, place=place, report=report, statement=statement, is_of_thread=bool(header)
+        )
+    if header and _BUG.match(line):
+        text = log[header.start() + 1 : line_at] + b"\n" + line
+        return LoggedException(header.start(), text, is_assertion=False, place=place, report=report, is_of_thread=True)
     return None

@@ -7,6 +7,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.history import checks
 from kingslayer.history.awaited_writes import awaited_writes_in
@@ -23,6 +25,7 @@ from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import Orchestrator, Schedule, Step
 from kingslayer.promises import situation, situations, store_situations
 from kingslayer.promises.cluster import TAKEOVERS
+from kingslayer.promises.store_situations import LEASE_FAULTS, NEW_LEADERS
 
 SITUATION: Final = "scenario's situation"
 """The name of the check that a scenario produced its intended cluster state.
@@ -32,8 +35,6 @@ Reports list it as not checked if the faults ran, but their effect could not be 
 NOT_REACHED: Final = "the situation was not reached"
 OUT_OF_REACH: Final = "this workload or this server cannot reach the situation"
 """These begin the reason of that check. With `--cluster-strict`, the first fails a test, and the second skips it."""
-NEW_LEADERS: Final = "new_leaders"
-"""The name under which the check of a scenario counts the changes of leader."""
 IN_TURN: Final = (
     "nothing tells which node leads, so the faults took each node in turn; "
     "[status] or `leader_lines` would aim them (`kingslayer docs scenarios`)"
@@ -93,7 +94,9 @@ class Reached:
         counts |= situation.counts(situations.ROWS, run)
         if self.facts.plays:
             counts |= situation.counts(store_situations.ROWS, run)
-            return self._of_plays(history, self.facts, counts)
+            if lease_faults := sum(map(store_situations.has_hit_lease, run.faults)):
+                counts[LEASE_FAULTS] = lease_faults
+            return self._of_plays(run, self.facts, counts)
 
         # Some steps wait for an acknowledged write. A failover scenario needs all these writes. Others need half.
         planned_waits = sum(bool(step.write_within_s) for step in self.schedule.steps)
@@ -119,13 +122,20 @@ class Reached:
         reason = f"the scenario tested nothing, because the situation that it needs did not occur: {self.facts.reaches}"
         return self._missed(reason, elections)
 
-    def _of_plays(self, history: History, facts: ScenarioSpec, counts: Mapping[str, int]) -> Verdict:
+    def _of_plays(self, run: situation.RunFacts, facts: ScenarioSpec, counts: Mapping[str, int]) -> Verdict:
         """Return the verdict on episodes over a store. One without a takeover is only noted, if another had one."""
+        if why := store_situations.why_key_is_too_wide(run):
+            return self._with_counts(Verdict(status="unknown", reasons=(why,), cause=Cause.UNDECIDED), counts)
+
+        history = run.history
         complete = self._complete(history)
-        served = {op.key for op, writes in awaited_writes_in(history) if writes.served}
         takeovers = {step.fault for step in self.schedule.steps if step.successor}
+        # If such a fault has hit only standbys, the node that served was the leader, and no successor.
+        astray = {fault.fault for fault in history.faults if fault.fault in takeovers and run.has_missed_leader(fault)}
+        served = {op.key for op, writes in awaited_writes_in(history) if writes.served} - astray
         if not complete or (takeovers and takeovers.isdisjoint(served)):
-            return self._missed(f"the scenario tested nothing, because this did not occur: {facts.reaches}", ())
+            reason = f"the scenario tested nothing, because this did not occur: {facts.reaches}"
+            return self._with_counts(self._missed(reason, ()), counts)
 
         # A run that has found an anomaly ends before its last faults.
         unserved = {window.fault for window in history.faults} - served
@@ -133,6 +143,12 @@ class Reached:
         kinds = ", ".join(dict.fromkeys(step.kind for step in unanswered))
         doubt = f"no successor served during these faults, so they tested no takeover: {kinds}" if kinds else ""
         return self._valid(counts, len(complete), doubt or self._why_unreached(history, counts))
+
+    def _with_counts(self, unknown: Verdict, counts: Mapping[str, int]) -> Verdict:
+        """Add to an unknown verdict what the run has shown all the same, so that the page does not ask for it."""
+        shown = {name: counts[name] for name in (NEW_LEADERS, LEASE_FAULTS) if name in counts}
+        gap = replace(checks.gap(SITUATION, NOT_REACHED), counts=shown)
+        return replace(unknown, checks=(gap,)) if shown else unknown
 
     def _why_unreached(self, history: History, counts: Mapping[str, int]) -> str:
         """Return a sentence if the run has played the episodes of some situations, and has reached none of them."""
@@ -150,7 +166,8 @@ class Reached:
         at_statements = [fault for fault in history.faults if fault.kind == "statement"]
         cannot_aim = any("fallback" in fault.params or not fault.params.get("lease") for fault in at_statements)
         first = aimed_for[0]
-        return f"{OUT_OF_REACH if cannot_grow or cannot_aim else NOT_REACHED}: {first.sentence}. It needs {first.needs}"
+        outcome = OUT_OF_REACH if cannot_grow or cannot_aim else NOT_REACHED
+        return f"{outcome}: {first.sentence}. It needs {first.still_needs(counts)}"
 
     @property
     def _is_drawn(self) -> bool:

@@ -40,6 +40,9 @@ _SYSTEM_LIBRARY: Final = re.compile(
 )
 _CRASHED_THREAD: Final = re.compile(r"\d+ \S+ \*\s*$")
 """Redis prints the stack of each thread, and marks the one that has crashed."""
+_ASSERTING_FUNCTION: Final = re.compile(
+    r":\d+: (?P<glibc>\w+): Assertion [`']|^Assertion failed: .* \(\S+: (?P<musl>\w+): \d+\)"
+)
 _GOROUTINE: Final = re.compile(r"goroutine \d+ .*\[.*\]:$|created by \S+\.\S+( in goroutine \d+)?$")
 
 
@@ -214,6 +217,12 @@ def origin_after(lines: Sequence[str], frames_max: int = FRAMES_MAX) -> Origin:
     # Go may begin with a stack that has only the runtime's frames.
     traces = (stack.innermost(frames_max) for stack in report)
     return Origin(place, next(filter(None, traces), ()), position)
+
+
+def asserting_function(line: str) -> str:
+    """Return the function that the message of a failed assertion names, as those of glibc and musl do; else ""."""
+    match = _ASSERTING_FUNCTION.search(line)
+    return match[match.lastgroup or 0] if match else ""
 
 
 def last_native_stack(lines: Sequence[str]) -> Stack | None:

@@ -74,6 +74,10 @@ class Rerun:
         last_line = (output_lines or ["it printed nothing"])[-1]
         return Outcome.of_error(self._config, f"the test ended with code {code}, but reported no anomaly: {last_line}")
 
+    def has_progressed(self) -> bool:
+        """Return False: the test says nothing until it ends."""
+        return False
+
     def _verdicts(self) -> list[Path]:
         """Return the verdict files that the test has written, the newest first."""
         return sorted(Path(self._scratch).glob(f"*/*/{VERDICT}"), key=lambda path: path.parent.name, reverse=True)

@@ -123,7 +123,7 @@ def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, 
     ("body", "facts"),
     [
         ("time.sleep(1)", ["error: n1", "time.sleep(1)"]),
-        ("typo", ["n1", "code 1", "NameError", "'typo'"]),
+        ("{}['setting']", ["n1", "code 1", "KeyError", "'setting'"]),
         ("pass\nprint('imported')\nasync def simulated(one): pass", ["simulated", "two arguments"]),
         ("1 1", ["invalid syntax", "kv_server.py"]),
     ],

@@ -436,3 +436,18 @@ def test_an_operation_that_waits_for_a_busy_program_is_held_back(is_cut_off, tmp
     end = History.load(tmp_path / "history.jsonl").events[-1]
     assert was_held_back(end)
     assert gives(end.error, "busy")
+
+
+def test_a_reused_program_that_fails_again_after_an_open_is_replaced(tmp_path, monkeypatch):
+    """It may ignore `open`. While no program reaches the node, only one at a time is replaced."""
+    monkeypatch.setattr(program, "LATE_S", 9999)
+
+    async def main():
+        make = new_run(tmp_path)["register"]
+        counts = []
+        for _ in range(5):
+            await serve(make, lambda client: client.read("unknown"))
+            counts.append(starts(tmp_path))
+        return counts
+
+    assert asyncio.run(main()) == [1, 1, 2, 2, 2]

@@ -289,3 +289,8 @@ def test_the_line_that_ignores_a_service_keeps_the_ignored_ones(launches):
     launches({}, 'services = ["a"]\nignore = ["worker"]', a={}, worker={}, dashboard={})
     (doubt,) = launches.system.doubts
     assert 'ignore = ["worker", "dashboard"]' in doubt.text
+
+
+def test_a_service_with_commands_before_its_start_is_refused(launches):
+    with pytest.raises(UsageError, match="pre_start"):
+        launches(a={"pre_start": [{"command": "migrate"}]})

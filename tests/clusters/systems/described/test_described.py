@@ -51,7 +51,7 @@ def build_client(source: Path, folder: Path) -> None:
     """Compile a client program into a folder."""
     if not shutil.which("rustc"):
         pytest.skip("the client program needs rustc")
-    subprocess.run(["rustc", source], cwd=folder, check=True)
+    subprocess.run(["rustc", "--edition=2024", source], cwd=folder, check=True)
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,6 @@ from kingslayer import workloads
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.compat.harness.marks import upgraded_bug
 from kingslayer.harness.batch.repeats import Repetition
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.cases import Found, RegressionCase
@@ -65,7 +64,7 @@ def test_keys_with_an_effect_get_no_warning(tmp_path, text):
 )
 def test_a_released_case_tests_the_final_expiry_that_is_left_open(tmp_path, line, any_kind, is_tested):
     config = RunConfig(system=written(tmp_path, LOCK + line), workload="lock")
-    bug = upgraded_bug(Bug(promises=("lock.final_expiry",), kinds=("late expiry",), any_kind=any_kind))
+    bug = Bug(promises=("lock.final_expiry",), kinds=("late expiry",), any_kind=any_kind)
     config = Repetition(RegressionCase(Path(), bug, config, Found()), config, luck_max=0.05).config
 
     system = system_class(config.system)

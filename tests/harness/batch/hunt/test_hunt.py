@@ -3,7 +3,7 @@
 import json
 import subprocess
 import sys
-from itertools import pairwise
+from itertools import chain, pairwise, repeat
 from pathlib import Path
 from random import Random
 
@@ -252,7 +252,7 @@ def test_a_described_system_can_be_hunted():
 
 def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
     """A kind that only comes with another one needs no test, nor does a known one. Ctrl-C loses no finished test."""
-    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "denied"')
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nbug = { kinds = ["denied"] }')
     configs = answer(monkeypatch, "stale read", "stale read,lost update", "denied", "valid", "stuck")
     kinds = []
 
@@ -275,9 +275,9 @@ def test_a_known_panic_hides_no_other(monkeypatch):
     """Each place is a finding with a test of its own. `triage` writes entries that are as precise."""
     answer(monkeypatch, "panic@defrag", "panic@defrag,panic@compact", "panic@apply,stuck", "valid")
     monkeypatch.setattr(batch, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
-    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nplace = "defrag"')
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nlogged = "defrag"')
     results = hunt(8)
-    assert [(each.place, each.hits) for each in results.known] == [("defrag", 4)]
+    assert [(each.logged, each.hits) for each in results.known] == [("defrag", 4)]
     assert [(each.kinds, each.place) for each in results.tried] == [
         (("panic",), "compact"),
         (("panic",), "apply"),
@@ -369,6 +369,15 @@ def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, c
     answer(monkeypatch, "refused", "valid", "valid", "valid")
     assert hunt(3).verdicts == {"valid": 3}
     assert "  no kill with memory: no\n" in capsys.readouterr().out
+
+
+def test_such_a_run_keeps_its_anomaly(monkeypatch):
+    anomalies = (Anomaly(checker="", kind="stale read", summary=""),)
+    invalid = replace(NO_KILL, verdict="invalid", anomalies=anomalies, store="runs/1")
+    summaries = chain([invalid], repeat(Summary(verdict="valid")))
+    answer(monkeypatch, "valid")
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, next(summaries)))
+    assert [finding.kind for finding in hunt(3).new] == ["stale read"]
 
 
 def test_errors_are_no_pass(monkeypatch):

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
+from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.night import run
 from kingslayer.harness.batch.night.plan import Night, SeedSeries, in_order, read_toml, series_of
@@ -26,6 +27,8 @@ from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.options.config import RunConfig
+from tests.checkers.every_run.test_server_ends import aborted, broken_disk
+from tests.checkers.histories import history
 from tests.source import ROOT
 from tests.wording import gives
 
@@ -131,6 +134,20 @@ def test_a_green_night_shows_what_it_excused_and_left_unchecked(monkeypatch) -> 
     banner, _, rest = (LATEST / "results.html").read_text().partition('<h1 id="verdict">')[2].partition("</section>")
     assert gives(banner, "a server exited (2 times)", "1 held", "n1 is down")
     assert gives(rest, "the disk was full", "durability", "no canary", "14 times")
+
+
+def test_the_page_lists_each_excused_crash_with_its_excuse(monkeypatch) -> None:
+    """One fault has excused two different crashes of one node."""
+    events = history([broken_disk("full"), aborted("no log"), aborted("no cache")])
+    summary = Summary(verdict="valid", checks=ServerEnds().check(events).checks)
+    monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, summary))
+    assert night(f"{RUNS}seeds = 1").exit_code == 0
+
+    section = (LATEST / "results.html").read_text().partition('id="excused"')[2].partition("</section>")[0]
+    rows = section.split("<tr>")
+    for crash in summary.excused_crashes:
+        assert any(crash.what in row and "fault 0 (disk)" in row for row in rows)
+    assert len(summary.excused_crashes) == 2
 
 
 def test_a_check_that_is_left_out_counts_once_for_each_run() -> None:
@@ -301,7 +318,7 @@ def test_a_new_finding_beside_a_known_one_fails_in_junit(monkeypatch):
         Summary(verdict="invalid", anomalies=(Anomaly(checker="", kind=kind, summary=""),), store=f"store/a/{kind}")
         for kind in ("old", "new")
     )
-    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "old"')
+    Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nbug = { kinds = ["old"] }')
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, old, others=(new,)))
     assert (night(RUNS).exit_code, junit()) == (1, ["failure"])
 

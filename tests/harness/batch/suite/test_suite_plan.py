@@ -13,6 +13,8 @@ from kingslayer.harness.batch.suite.planned_run import MIX_S_MIN, RATE, SCRIPTS,
 from kingslayer.harness.subjects.cluster.configure import FAULT_S_MIN, configure
 from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.history.causes import Cause
+from kingslayer.history.history import History
+from kingslayer.history.op import FINAL, RUN, WAIT, Op
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
@@ -88,6 +90,21 @@ def test_only_a_swarm_run_with_a_drawn_load_may_starve():
     drawn = plan.run_of(swarm, seed_offset=1)
     assert {cause for cause in Cause if drawn.has_missed(cause)} == {Cause.FAULT_MISSED, Cause.TOO_FEW_OPERATIONS}
     assert {cause for cause in Cause if plan.run_of(swarm).has_missed(cause)} == {Cause.FAULT_MISSED}
+
+
+def test_a_swarm_run_may_not_starve_on_a_healed_cluster_unless_the_machine_is_busy():
+    plan = plan_of()
+    drawn = plan.run_of(next(test for test in plan.short if test.scenario == "swarm"), seed_offset=1)
+
+    def is_excused(f, event_type, value):
+        history = History([Op(0, 0, RUN, event_type, f, None, None, value)])
+        return drawn.has_missed(Cause.TOO_FEW_OPERATIONS, history)
+
+    in_vain = {"what": "a successful write", "waited_s": 60.0}
+    assert not is_excused(WAIT, "info", in_vain)
+    assert not is_excused(FINAL, "ok", {"cut_off": True})
+    assert is_excused(WAIT, "info", in_vain | {"machine": "a flush took 2 s"})
+    assert is_excused(FINAL, "ok", None)
 
 
 def test_a_long_run_starts_early():

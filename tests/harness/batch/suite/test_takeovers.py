@@ -3,19 +3,28 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 
+from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import SessionRecord
+from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord
+from kingslayer.harness.batch.sessions.situations import situation_rows
 from kingslayer.harness.batch.suite.scope import scope_of
-from kingslayer.harness.batch.suite.takeovers import forecast, lacks
+from kingslayer.harness.batch.suite.takeovers import forecast, lacks, planned_lengths_s
+from kingslayer.harness.subjects.cluster.driving.scenario import UNREADABLE_STORE, why_unfit
 from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.history import checks
+from kingslayer.history.causes import Cause, Problem
+from kingslayer.history.verdict import Summary
+from kingslayer.nemesis.scenarios import shipped
 from kingslayer.options.config import RunConfig
+from kingslayer.promises import store_situations
 
 DESCRIPTION = """
 {top}
 [services.db]
-system = "redis"
+system = "{store}"
 [server]
 start = "sleep 1000 {{db}} {peers}"
 work_lines = ["working"]
@@ -26,9 +35,9 @@ WITH_RECORD = 'fencing = true\nlease = { key = "leader", ttl_s = 3, record = { c
 
 @pytest.fixture
 def described(tmp_path):
-    def described(top="", peers=""):
+    def described(top="", peers="", store="redis"):
         file = tmp_path / f"system{len([*tmp_path.iterdir()])}.toml"
-        file.write_text(DESCRIPTION.format(top=top, peers=peers))
+        file.write_text(DESCRIPTION.format(top=top, peers=peers, store=store))
         return find_system(str(file))("dev", {})
 
     return described
@@ -68,7 +77,26 @@ def test_the_forecast_grows_with_the_lease(described):
     def minutes(ttl_s):
         system = described(LEASE.replace("60", str(ttl_s)))
         run = RunConfig(system="any", backend="netns", nodes=2, nemesis=("renewal-fails",), adapts=("time_limit",))
-        return [*map(int, re.findall(r"(\d+) min", forecast(system, [run] * 10, {})))]
+        return [*map(int, re.findall(r"(\d+) min", forecast(planned_lengths_s(system, [run] * 10, {}))))]
 
     assert minutes(3) == []
     assert minutes(60)[0] > minutes(20)[0] > minutes(20)[1]
+
+
+@pytest.mark.parametrize("scenario", ["renewal-fails", "statement-fails-once"])
+@pytest.mark.parametrize(("store", "why"), [("redis", ""), ("etcd", UNREADABLE_STORE)])
+def test_the_suite_plans_no_fault_at_a_lease_that_it_cannot_read(scenario, store, why, described):
+    assert why_unfit(shipped(scenario), described(LEASE, store=store), 2, ["leadership"], {}) == why
+
+
+@pytest.mark.parametrize("has_shown", [False, True])
+def test_the_page_asks_only_for_what_no_run_has_shown(has_shown, described):
+    counts = {store_situations.NEW_LEADERS: 15, store_situations.LEASE_FAULTS: 2} if has_shown else {}
+    summary = Summary.of_problem(Problem(Cause.FAULT_MISSED, "missed"), 1)
+    summary = replace(summary, checks=(replace(checks.gap("scenario", "missed"), counts=counts),))
+    outcome = Outcome(RunConfig(system="mine", nemesis=("renewal-fails",)), summary)
+    test = RecordedTest("test_scenario[renewal-fails]", "skipped", runs=(RecordedRun(outcome, is_scenario=True),))
+    record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2), cases=[test])
+
+    needs = " ".join(row.needs for row in situation_rows(Overview([record]))["mine"])
+    assert ("a standby that takes over" in needs, "`key`" in needs) == (not has_shown, not has_shown)

@@ -94,6 +94,15 @@ if MISTAKE == "record":  # print the node of each accepted job
 if CHATTER:
     threading.Thread(target=other_business, daemon=True).start()
 signal.signal(signal.SIGTERM, resign)
+if MISTAKE in ("catches-up", "never-catches-up") and not campaign():
+    # A standby must first see the leader at work for a while. That is no mistake.
+    for _ in range(16 if MISTAKE == "catches-up" else 10**6):
+        print("not caught up", flush=True)
+        jobs = ask("STRLEN jobs")
+        while ask("STRLEN jobs") == jobs:
+            time.sleep(0.5)
+elif MISTAKE in ("catches-up", "never-catches-up"):
+    lead()
 while True:
     if campaign():
         lead()

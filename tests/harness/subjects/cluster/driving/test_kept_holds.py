@@ -4,7 +4,6 @@ import pytest
 
 from kingslayer.checkers.locks.kept import is_kept
 from kingslayer.harness.findings.cases import read_case
-from kingslayer.harness.findings.known import read_known
 from kingslayer.harness.findings.sightings import sightings_of
 from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.evidence.replicas.watch import ReplicaWatch
@@ -38,21 +37,14 @@ def durability(summary):
     return [check.result for check in summary.checks if check.name == "durability"]
 
 
-def test_a_released_case_and_a_known_entry_match_a_lost_lock(tmp_path):
-    """Both name the bug "lost state", which covers each anomaly of the kept hold."""
+def test_a_released_case_recognizes_a_lost_lock(tmp_path):
+    """It names the bug "lost state", which covers each anomaly of the kept hold."""
     (tmp_path / "lost.case.toml").write_text(RELEASED_CASE)
-    (tmp_path / "known.toml").write_text(f'[[finding]]\nsystem = "{FORGETFUL}"\nversion = "*"\nkind = "lost state"\n')
     case = read_case(tmp_path / "lost.case.toml")
     result = session.run(case.config, tmp_path / "store", has_report=False)
-    (known,) = read_known(tmp_path / "known.toml")
 
-    sightings = zip(sightings_of(case.config, result.summary), result.summary.anomalies, strict=True)
-    matches = {
-        (case.bug.explains(sighting.traits), known.excuses(sighting.traits, anomaly, case.config, result.history))
-        for sighting, anomaly in sightings
-        if is_kept(anomaly.key)
-    }
-    assert matches == {(True, True)}
+    of_kept_hold = [seen for seen in sightings_of(case.config, result.summary) if is_kept(seen.anomaly.key)]
+    assert {case.bug.explains(sighting.traits) for sighting in of_kept_hold} == {True}
 
 
 @pytest.mark.parametrize(

@@ -14,13 +14,14 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import ContractError
 from kingslayer.api.protocols import Node, NodeDigest
+from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import LIMITS_S
 from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.evidence import node_checks
+from kingslayer.harness.subjects.cluster.evidence import logs, node_checks
 from kingslayer.harness.subjects.cluster.evidence.logs import LINES_MAX, fetch_logs
 from kingslayer.harness.subjects.cluster.evidence.node_checks import (
     DIFFERENCES_MAX,
@@ -176,3 +177,18 @@ def test_detached_programs_of_the_system_are_no_difference() -> None:
     before = {"strays": ["postgres"]}
     assert differences(before, {"strays": []}) == []
     assert differences(before, {"strays": ["postgres", "postgres", "sleep"]}) == ["strays: has sleep"]
+
+
+def test_a_frequent_panic_displaces_no_other(tmp_path: Path) -> None:
+    frequent = [f"panic: {at}" for at in range(2 * LINES_MAX)]
+    events = recorded(Scripted([(7, "aa"), (7, "aa")]), tmp_path, [*frequent, "panic: torn page", *frequent])
+    summaries = [anomaly.summary for anomaly in LogPatterns().check(History(events)).anomalies]
+    assert ["torn page" in summary for summary in summaries] == [False, True]
+
+
+def test_too_many_different_panics_leave_one_that_no_mark_knows(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(logs, "CAUSES_MAX", 2)
+    lines = ["panic: one", "panic: two", "panic: three", "panic: four"]
+    events = recorded(Scripted([(7, "aa"), (7, "aa")]), tmp_path, lines)
+    *kept, overflow = [op.value["line"] for op in events if op.f == "log"]
+    assert (kept, overflow in lines) == (lines[:2], False)

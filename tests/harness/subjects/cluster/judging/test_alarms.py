@@ -259,3 +259,26 @@ def test_a_line_that_any_program_may_log_needs_a_stack_trace(line) -> None:
     """Without one it is recorded as bare, and accuses nobody unless the server ends with it."""
     logs = (f"{line}\nserving\n", f"{line}\n\ngoroutine 7 [running]:\nmain.main()\n")
     assert [[alarm.is_bare for alarm in alarms().find(log.encode())] for log in logs] == [[True], [False]]
+
+
+EVENT_LOOP = "raft.so(+0x1a2b)[0x7f01]\nraft.so(uv_run+0x1d)[0x7f02]\nraft.so(serve+0x1d)[0x7f03]\n"
+
+
+def test_an_assertion_is_not_named_after_a_caller_of_its_function():
+    """A static function has no name in the trace."""
+    assertion = "db: raft.c:9: %s: Assertion `e == 0' failed.\n"
+    found = [Alarms(object()).find((assertion % name + EVENT_LOOP).encode()) for name in ("callPeriodic", "uv_run")]
+    assert [alarm.trace for (alarm,) in found] == [(), ("uv_run",)]
+
+
+@pytest.mark.parametrize(
+    ("before", "error"),
+    [
+        ("ERROR bad entry\n", "ERROR bad entry"),
+        ("ERROR peer is gone\nINFO connected\n", ""),
+        ("WARN the clock is coarse\n", ""),
+    ],
+)
+def test_only_an_error_just_before_a_stack_trace_is_its_reason(before, error):
+    end = Alarms(object()).explain(ServerEnd(0, -signal.SIGABRT, output=before + EVENT_LOOP), 0)
+    assert (end.error, end.trace) == (error, ("uv_run", "serve"))
