@@ -8,12 +8,13 @@ import pytest
 from benchmarks.generated.behind_a_crash import SOURCE
 from kingslayer.history.op import WAIT
 from tests.clusters.systems.described.test_described import kingslayer
-from tests.support.real.judged import judged
+from tests.support.real.judged import judged, scheduled
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
 
 RUN = ("kingslayer.toml", "--nodes=1", "--backend=netns", "--rate=30", "--concurrency=4", "--seed=1")
+STARTS_S = (1, 4.5, 8, 11.5)
 PAUSE = '[[fault]]\nkind = "pause"\nat = {}\nlasts = 1.2\nparams = {{ target = "one", nodes = ["n1"] }}\n'
 
 
@@ -21,7 +22,7 @@ PAUSE = '[[fault]]\nkind = "pause"\nat = {}\nlasts = 1.2\nparams = {{ target = "
 def folder(tmp_path):
     shutil.copy(SOURCE / "crashing_store.py", tmp_path)
     shutil.copy(SOURCE / "crashing_store.toml", tmp_path / "kingslayer.toml")
-    (tmp_path / "faults.toml").write_text("".join(PAUSE.format(at_s) for at_s in (1, 4.5, 8, 11.5)))
+    (tmp_path / "faults.toml").write_text("".join(PAUSE.format(at_s) for at_s in STARTS_S))
     return tmp_path
 
 
@@ -53,4 +54,9 @@ def test_a_case_does_not_wait_for_the_server_that_its_own_crash_has_ended(folder
 
 
 def test_a_run_counts_the_faults_that_a_crash_loop_has_stopped(folder):
-    assert invalid(folder, "--option=loud=for-good")["stopped_faults"] == 3
+    """The faults wait for a recovery. At a fixed time, a pause can hit the server between a start and its crash."""
+    params = {"target": "one", "nodes": ["n1"]}
+    pauses = [{"kind": "pause", "start_s": at_s, "stop_s": at_s + 1.2, "params": params} for at_s in STARTS_S]
+    schedule = scheduled(folder, *pauses, waits=True)
+    summary = judged(folder, *RUN, *schedule, "--option=loud=for-good", limit_s=16, verdicts=["invalid"]).summary
+    assert summary["stopped_faults"] == 3
