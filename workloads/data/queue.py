@@ -83,6 +83,7 @@ class QueueClient(FacetClient):
         super().__init__(facet)
         self._features = features
         self._may_have_taken_value = False
+        self._may_have_delayed_value = False
         self._values = values
         self._owes_acknowledgement = False
 
@@ -132,6 +133,7 @@ class QueueClient(FacetClient):
         except NotLeader:
             raise
         except (OpError, TimeoutError) as error:
+            self._may_have_delayed_value |= isinstance(error, Indefinite)
             if self._features.needs_connection:  # the server may keep a value for this connection
                 await self.reconnect()
             raise Definite(str(error) or "no answer in time") from None
@@ -153,7 +155,8 @@ class QueueClient(FacetClient):
         """Dequeue until no confirmed value is missing or the queue is empty, and return the new values.
 
         An empty answer does not prove an empty queue. So each round enqueues probes, and counts towards the end only if
-        its newest probe comes back; see PROBE_S. An error merely ends the round.
+        its newest probe comes back; see PROBE_S. An error ends the round. A lost answer may have held a missing
+        value, whose redelivery time then begins again, so the count starts over.
         """
         await self._require_leader()
         drained = []
@@ -164,6 +167,7 @@ class QueueClient(FacetClient):
 
         while self._values.are_missing and idle_rounds < idle_rounds_max:
             await asyncio.sleep(PROBE_S)
+            self._may_have_delayed_value = False
             with suppress(OpError, TimeoutError):
                 for probe in itertools.islice(probes, burst):
                     with suppress(OpError):
@@ -187,6 +191,9 @@ class QueueClient(FacetClient):
                         self._values.delivered.add(value)
                         drained.append(value)
                         idle_rounds = 0
+
+            if self._may_have_delayed_value:
+                idle_rounds = 0
 
         if self._may_have_taken_value:
             raise Indefinite("a dequeue of unknown outcome may have taken a value")

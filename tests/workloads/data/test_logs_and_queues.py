@@ -16,7 +16,10 @@ from tests.harness import virtual_runs
 
 
 class Broker(Noop):
-    """Keeps all messages. Every seventh answer is lost, and a value comes again after two seconds."""
+    """Keeps all messages. Until the drain, every seventh answer is lost. A value comes again after two seconds."""
+
+    loses_answers = True
+    heals = True
 
     def __init__(self, version="", options=None):
         super().__init__(version, options)
@@ -31,7 +34,7 @@ class Broker(Noop):
 
     async def answer(self, value=None):
         await asyncio.sleep(0.01)
-        if next(self.answers) % 7 == 0:
+        if next(self.answers) % 7 == 0 and self.loses_answers:
             raise Indefinite("the answer is lost")
         return value
 
@@ -41,6 +44,16 @@ class Forgetful(Broker):
 
     def keeps(self, message):
         return message % 5 or (self.log and len(self.log) < 20)
+
+
+class Lossy(Broker):
+    """Loses answers during the drain, too."""
+
+    heals = False
+
+
+class LossyAndForgetful(Lossy, Forgetful):
+    pass
 
 
 class Hasty(Broker):
@@ -99,6 +112,8 @@ class Client:
         return await self.broker.answer(found[:5])
 
     async def enqueue(self, value):
+        if value < 0 and self.broker.heals:  # a probe of the drain
+            self.broker.loses_answers = False
         if self.broker.keeps(value):
             self.broker.due[value] = 0
         await self.broker.answer()
@@ -131,6 +146,14 @@ def test_losses_are_found(workload, broker, kinds, tmp_path) -> None:
     config = RunConfig(system=f"{__name__}:{broker}", workload=workload, nemesis=(), time_limit_s=2, rate=100, seed=1)
     summary = virtual_runs.run(config, tmp_path)[0]
     assert (summary.verdict, {each.kind for each in summary.anomalies}) == ("invalid" if kinds else "valid", kinds)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize(("broker", "verdict"), [("Lossy", "valid"), ("LossyAndForgetful", "unknown")])
+def test_a_drain_whose_answers_get_lost_proves_no_loss(broker, verdict, seed, tmp_path) -> None:
+    """Each lost answer may have been a delivery of the missing value."""
+    config = RunConfig(system=f"{__name__}:{broker}", workload="queue", nemesis=(), time_limit_s=2, rate=100, seed=seed)
+    assert virtual_runs.run(config, tmp_path)[0].verdict == verdict
 
 
 def test_they_run_only_on_request() -> None:
