@@ -79,6 +79,7 @@ class DatabaseRequest(NamedTuple):
         conflict: this request, with the refusal of a serialization failure or a deadlock, if it can have one.
         setup: the name of a command that only prepares a session. Faults hit it only while a replica starts.
         content: what it executes.
+        is_under_lock: whether its transaction has locked or changed rows before it.
     """
 
     data: bytes
@@ -91,6 +92,7 @@ class DatabaseRequest(NamedTuple):
     conflict: DatabaseRequest | None = None
     setup: str = ""
     content: SqlContent | RedisContent = SqlContent()
+    is_under_lock: bool = False
 
     def names(self, word: str) -> bool:
         """Return whether it contains a word, such as a key or a table. "lease" is not in "release"."""
@@ -402,6 +404,7 @@ class Postgres(Dialect):
         """Return the request for a message that runs SQL, with the refusals that a fault may send in its place."""
         sql = content.sql[:SQL_BYTES_MAX].partition(b"\0")[0]
         statement = sql_name(sql)
+        is_under_lock = self._conflicts.has_locks
         conflict_error = self._conflicts.error_at(_outline(sql))
         if self._is_aborted or not statement:
             return DatabaseRequest(data)
@@ -410,7 +413,9 @@ class Postgres(Dialect):
         name = self._name_in_context(statement, commits=commits)
         content = content._replace(sql=b";\n".join([*self._follow_prepared(sql), content.sql]))
         round_trip = self._round_trips_sent + 1
-        request = DatabaseRequest(data, name, refusal, round_trip=round_trip, error=_CANCELED, content=content)
+        request = DatabaseRequest(
+            data, name, refusal, round_trip=round_trip, error=_CANCELED, content=content, is_under_lock=is_under_lock
+        )
         if conflict_error:
             conflict = request._replace(error=b"SERROR\0VERROR\0%s\0\0" % conflict_error)
             request = request._replace(conflict=_with_rollback(conflict) if commits else conflict)

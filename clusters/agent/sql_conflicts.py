@@ -47,6 +47,11 @@ class Conflicts:
         self._has_written = False
         self._held_names: set[str] = set()  # all words of the statements that have locked or inserted rows
 
+    @property
+    def has_locks(self) -> bool:
+        """Whether the open transaction has locked or changed rows."""
+        return self._has_locks
+
     def error_at(self, sql: str) -> bytes:
         """Note a statement without comments and values. Return the fields of a conflict's error; b"" for none."""
         errors = [self._step(part.strip()) for part in sql.lower().split(";")]

@@ -79,6 +79,7 @@ class Statement:
     struck_s: float = -math.inf
     actions: set[str] = field(default_factory=set)
     can_conflict: bool = False
+    is_always_under_lock: bool = True
     spared: int = 0
     sent_s: dict[str, float] = field(default_factory=dict)
 
@@ -409,6 +410,7 @@ class StatementRelay:
                 "actions": sorted(known.actions),
                 "title": titled(name),
                 "can_conflict": known.can_conflict,
+                "is_always_under_lock": known.is_always_under_lock,
                 "spared": known.spared,
                 "idle_s_of": {source: now_s - sent_s for source, sent_s in known.sent_s.items()},
             }
@@ -522,6 +524,7 @@ class StatementRelay:
         stats.seen_s = now_s
         stats.sent_s[source] = now_s
         stats.can_conflict |= request.conflict is not None
+        stats.is_always_under_lock &= request.is_under_lock
         return stats
 
     def _note_match(self, source: str, statement: str, places: Sequence[str]) -> None:

@@ -35,7 +35,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.capabilities import HasServices
 from kingslayer.api.errors import Definite
-from kingslayer.api.parts import StatementReport
+from kingslayer.api.parts import SeenStatement, StatementReport
 from kingslayer.api.protocols import Cluster, Fault
 from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import Effect
@@ -112,7 +112,10 @@ class StatementParams(TargetParams, frozen=True, kw_only=True):
     Until a node has sent one of them, all are hit. A stored schedule lists those that were hit.
     """
     updates: bool = False
-    """Whether only SQL's `UPDATE` and `DELETE` are hit, if the nodes send any. They often rely on an earlier read."""
+    """Whether only SQL's `UPDATE` and `DELETE` are hit, if the nodes send any. They often rely on an earlier read.
+
+    If some come before their transaction has locked a row, only those are hit.
+    """
     hold_ms: Annotated[int, msgspec.Meta(ge=0, le=HOLD_MS_MAX)] = 2500
     """How long a statement is delayed, or a session stays open. The default outlasts a TTL of 2 s."""
     within_s: Annotated[float, msgspec.Meta(ge=0)] = 3.0
@@ -153,6 +156,15 @@ async def check_servers(cluster: Cluster, planned: Sequence[StatementParams]) ->
     for params in planned:
         if params.lease:
             lease_key(cluster, params.action)
+
+
+def racing_updates(seen: Mapping[str, SeenStatement]) -> tuple[str, ...]:
+    """Return the updates that other nodes can overtake, or all of them if each comes under a lock.
+
+    A delay under a lock only makes the other nodes wait, and so closes the window that another delay has opened.
+    """
+    updates = tuple(name for name in seen if name.upper().startswith(("UPDATE ", "DELETE ")))
+    return tuple(name for name in updates if not seen[name].is_always_under_lock) or updates
 
 
 class AtStatements:
@@ -327,7 +339,7 @@ class AtStatements:
         """
         names = self._params.statements
         if self._params.updates and not names:
-            names = tuple(name for name in report.seen if name.upper().startswith(("UPDATE ", "DELETE ")))
+            names = racing_updates(report.seen)
         return None if report.seen.keys().isdisjoint(names) else names
 
     def _owed(self, report: StatementReport) -> list[str]:

@@ -84,6 +84,7 @@ class SeenStatement(msgspec.Struct, frozen=True):
         can_conflict: whether it has come where PostgreSQL could give a serialization failure or a deadlock.
         idle_s_of: by a replica's address, the time since that replica last sent it.
         spared: how many times in a row it has come right after a hit of another statement, and has passed therefore.
+        is_always_under_lock: whether its transaction had locked or changed rows each time that it came.
     """
 
     idle_s: float
@@ -93,6 +94,7 @@ class SeenStatement(msgspec.Struct, frozen=True):
     can_conflict: bool = False
     idle_s_of: Mapping[str, float] = {}
     spared: int = 0
+    is_always_under_lock: bool = False
 
 
 class StatementHit(msgspec.Struct, frozen=True):
