@@ -17,8 +17,8 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 """The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
 IS_EXTRA: Final[pytest.StashKey[bool]] = pytest.StashKey()
 """Marks the tests that a budget adds to the short suite."""
-FORECAST_S: Final[pytest.StashKey[float]] = pytest.StashKey()
-"""The key under which pytest's config has the planned time of all runs, if a long lease decides that."""
+PLANNED_LENGTHS_S: Final[pytest.StashKey[dict[str, float]]] = pytest.StashKey()
+"""The key under which pytest's config has the length of each test's run, if a stated takeover decides that."""
 
 
 def is_shipped(item: pytest.Item | pytest.Collector) -> bool:

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from statistics import fmean
-from typing import Final
+from typing import Final, NamedTuple
 
 import pytest
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
+from kingslayer.harness.plugin.forecast import RunTime, time_left_s
 from kingslayer.harness.plugin.github import inert
-from kingslayer.harness.plugin.items import FORECAST_S, is_shipped
+from kingslayer.harness.plugin.items import PLANNED_LENGTHS_S, entry_of, is_case, is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT, RunFolder
@@ -41,15 +41,20 @@ _MINUTES_FROM_S: Final = 90
 _NAMED_FAULTS_MAX: Final = 2
 """More faults of a run are only counted, so that the status fits on a line."""
 USUAL_RUN_S: Final = 30.0
-"""The guess for a run's duration until the first one has ended."""
+"""The guess for the length of a run that has no planned one."""
 LEASES_PER_RUN: Final = 2
 """A run waits for about this many expiries in a row, if the server fixes the time to live."""
-OVERDUE_REST: Final = 0.25
-"""An overdue run will not end at once. It is expected to go on for this share of its age."""
 
 _ERASE: Final = "\x1b[J"
 _BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[E\x1b[?7l{}\x1b[K\x1b[?7h\x1b8"
 """Writes a line below the cursor without wrapping it, and returns to where pytest writes next."""
+
+
+class _Running(NamedTuple):
+    """A run that is executing, and when it started by `time.monotonic`."""
+
+    planned_s: float
+    started_s: float
 
 
 class LiveProgress:
@@ -61,7 +66,8 @@ class LiveProgress:
 
     def __init__(self, config: pytest.Config, system: System) -> None:
         fixed_ttls_s = [features.ttl_s or 0.0 for features in info_of(system).features.values()]
-        self._lease_s = max((ttl_s for ttl_s in fixed_ttls_s if ttl_s <= AWAITED_S), default=0.0)
+        lease_s = max((ttl_s for ttl_s in fixed_ttls_s if ttl_s <= AWAITED_S), default=0.0)
+        self._usual_s = USUAL_RUN_S + LEASES_PER_RUN * lease_s
         self.until_s: float | None = None
         self._stash = config.stash
         self._stderr = os.dup(2)
@@ -72,7 +78,8 @@ class LiveProgress:
         self._is_mid_line = True
         self._unfinished_tests: set[str] = set()
         self._started_s: dict[str, float] = {}
-        self._durations_s: dict[str, float] = {}
+        self._suite_ids: dict[str, str] = {}
+        self._ended: dict[str, RunTime] = {}
         self._announced_folders: set[str] = set()
         self._announced_kinds: set[str] = set()
         self._is_verbose = getattr(config.option, "verbose", 0) > 0
@@ -88,6 +95,8 @@ class LiveProgress:
             )
             if has_runs and not item.get_closest_marker("skip"):
                 self._unfinished_tests.add(item.nodeid)
+            if is_case(item):
+                self._suite_ids[item.nodeid] = entry_of(item).id
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_node_collection_finished(self, ids: list[str]) -> None:
@@ -117,7 +126,7 @@ class LiveProgress:
         self._started_s.pop(report.nodeid, None)
         for run in runs_of(report.user_properties):
             self._reported_folders.add(run.store)
-            self._durations_s[run.store] = float(run.seconds)
+            self._ended.setdefault(run.store, RunTime(self._planned_s(report.nodeid), float(run.seconds)))
             if run.verdict == "invalid" and run.store:
                 with suppress(HarnessError):
                     self._announce_anomalies(RunFolder(Path(run.store)).summary(), run.store)
@@ -129,8 +138,12 @@ class LiveProgress:
 
     def show(self) -> None:
         """Show the tests that pytest is running."""
-        running = {test.rpartition("::")[2]: started_s for test, started_s in self._started_s.items()}
-        self._show(running, len(self._unfinished_tests))
+        running = {
+            test.rpartition("::")[2]: _Running(self._planned_s(test), started_s)
+            for test, started_s in self._started_s.items()
+        }
+        waiting = sorted(self._unfinished_tests - self._started_s.keys())
+        self._show(running, [*map(self._planned_s, waiting)], len(self._unfinished_tests))
 
     def watch(self, runs: SideBySide) -> None:
         """Show the runs in the background, and tell what they have found, even if their tests come much later."""
@@ -139,39 +152,51 @@ class LiveProgress:
         # The lists of `runs` are copied, because other threads change them.
         for outcome in [*runs.outcomes]:
             if store := outcome.summary.store:
-                self._durations_s[store] = outcome.seconds
+                self._ended[store] = RunTime(self._planned_s(runs.test_of(outcome.config).id), outcome.seconds)
                 self._announce_anomalies(outcome.summary, store)
                 if store not in self._reported_folders:
                     finished_ahead += 1
         active = [*runs.executor.running]
-        running = {_label(run.config, run.riders): run.started_s for run in active}
-        self._show(running, len(self._unfinished_tests) - finished_ahead - sum(run.riders for run in active))
+        running = {
+            _label(run.config, run.riders): _Running(self._planned_s(runs.test_of(run.config).id), run.started_s)
+            for run in active
+        }
+        waiting_s = [self._planned_s(run.test.id) for run in runs.waiting]
+        unfinished = len(self._unfinished_tests) - finished_ahead - sum(run.riders for run in active)
+        self._show(running, waiting_s, unfinished)
 
-    def _show(self, running: Mapping[str, float], unfinished: int) -> None:
-        """Print the status if it is due. `running` has the start time of each run, by its label."""
+    def _planned_s(self, test: str) -> float:
+        """Return how long the run of a test should take. `test` is its id in pytest, or in the suite's plan."""
+        lengths_s = self._stash.get(PLANNED_LENGTHS_S, {})
+        return lengths_s.get(self._suite_ids.get(test, test), self._usual_s)
+
+    def _time_left(self, running: Sequence[RunTime], waiting_s: Sequence[float]) -> str:
+        """Return the forecast for the status line."""
+        # Runs that have shared a cluster have the same duration, and count once.
+        ended = [*{run.spent_s: run for run in self._ended.values()}.values()]
+        if self.until_s is not None:  # further seeds fill the budget
+            left_s = max(self.until_s - time.monotonic(), time_left_s(ended, running, []))
+            return f"about {_rough_duration(left_s)} left"
+
+        left = f"about {_rough_duration(time_left_s(ended, running, waiting_s))} left"
+        if ended:
+            return left
+        # An estimate from the age alone would grow for as long as the first run lasts.
+        is_overdue = any(run.spent_s > run.planned_s for run in running)
+        return "no estimate until a run has ended" if is_overdue else f"{left} (a guess until a run has ended)"
+
+    def _show(self, running: Mapping[str, _Running], waiting_s: Sequence[float], unfinished: int) -> None:
+        """Print the status if it is due. `running` has each run by its label, and `waiting_s` the planned lengths."""
         now_s = time.monotonic()
         if now_s < self._due_s or not running:
             return
         self._due_s = now_s + (TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S)
 
-        ages_s = [now_s - started_s for started_s in running.values()]
-        # Runs that have shared a cluster have the same duration, and count once.
-        usual_s = usual_run_s([*set(self._durations_s.values())], ages_s, self._lease_s)
+        times = {label: RunTime(run.planned_s, now_s - run.started_s) for label, run in running.items()}
         unfinished = max(unfinished, len(running))
-        waiting = unfinished - len(running)
-        left_s = time_left_s(usual_s, ages_s, waiting)
-        if forecast_s := self._stash.get(FORECAST_S, 0.0):  # the runs that have ended say little about the long ones
-            spent_s = sum(set(self._durations_s.values())) + sum(ages_s)
-            left_s = max((forecast_s - spent_s) / len(ages_s), time_left_s(usual_s, ages_s, 0))
-        if self.until_s is not None:  # further seeds fill the budget
-            left_s = max(self.until_s - now_s, time_left_s(usual_s, ages_s, 0))
-
-        left = f"about {_rough_duration(left_s)} left"
-        if not (self._durations_s or forecast_s) and self.until_s is None:
-            # An estimate from the age alone would grow for as long as the first run lasts.
-            is_overdue = max(ages_s) > USUAL_RUN_S + LEASES_PER_RUN * self._lease_s
-            left = "no estimate until a run has ended" if is_overdue else f"{left} (a guess until a run has ended)"
-        names = ", ".join(f"{name} ({age_s:.0f} s)" for name, age_s in zip(running, ages_s, strict=True))
+        unplanned = unfinished - len(running) - len(waiting_s)  # such as the user's own tests
+        left = self._time_left([*times.values()], [*waiting_s, *[self._usual_s] * unplanned])
+        names = ", ".join(f"{label} ({run.spent_s:.0f} s)" for label, run in times.items())
         status = f"{unfinished} to go, {left}; running {names}"
         if self._is_terminal:
             self._write(_BELOW.format(one_line(status)))
@@ -220,26 +245,6 @@ class LiveProgress:
         if not self._is_xdist_worker:
             with suppress(OSError):  # nobody reads it any more
                 os.write(self._stderr, text.encode(errors="replace"))
-
-
-def usual_run_s(durations_s: list[float], ages_s: list[float], lease_s: float = 0.0) -> float:
-    """Estimate the duration of a run from the ended ones, the ages of the running ones, and a fixed time to live."""
-    if not durations_s:
-        # Assume that the oldest run has waited for its leases, and is halfway through the rest of its time.
-        planned_s = USUAL_RUN_S + LEASES_PER_RUN * lease_s
-        return max(planned_s, 2 * max(ages_s) - LEASES_PER_RUN * lease_s)
-
-    # Short runs end first, so their mean alone is too low.
-    mean_s = fmean(durations_s)
-    overdue_s = [age_s * (1 + OVERDUE_REST) for age_s in ages_s if age_s > mean_s]
-    return fmean([*durations_s, *overdue_s])
-
-
-def time_left_s(usual_s: float, ages_s: list[float], waiting: int) -> float:
-    """Estimate how long the runs of these ages and the waiting ones need, if as many run at a time as now."""
-    remaining_s = [max(usual_s - age_s, age_s * OVERDUE_REST) for age_s in ages_s]
-    # The work is shared among the parallel runs, but cannot end before the longest of them.
-    return max(*remaining_s, (sum(remaining_s) + waiting * usual_s) / len(ages_s))
 
 
 def _rough_duration(seconds: float) -> str:

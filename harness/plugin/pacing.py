@@ -19,7 +19,7 @@ from kingslayer.harness.batch.suite.plan import long_runs_early
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import is_overridden, reports_results, shares_cluster, start_cluster
-from kingslayer.harness.plugin.items import IS_EXTRA, entry_of, is_case
+from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED_LENGTHS_S, entry_of, is_case
 from kingslayer.harness.plugin.nightly import Nightly
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.session import ClusterSession
@@ -213,7 +213,9 @@ class Pacing:
         # A timeout must end only its own test's run, and a dask worker takes single runs.
         if self._address or any(map(_has_time_limit, cases)):
             planned = [replace(run, group="") for run in planned]
-        return planned if may_end_early or has_timeout else long_runs_early(planned)
+        if may_end_early or has_timeout:
+            return planned
+        return long_runs_early(planned, config.stash.get(PLANNED_LENGTHS_S, {}))
 
     def run_side_by_side(
         self, config: pytest.Config, planned: Sequence[PlannedRun], further: Iterable[PlannedRun] = ()

@@ -27,6 +27,7 @@ from kingslayer.harness.batch.local_executor import LocalExecutor
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.place import ExecutorConfig, Fleet, RunExecutor
 from kingslayer.harness.batch.pool import RunPool
+from kingslayer.harness.batch.suite.entry import SuiteTest
 from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.batch.suite.sharing import grouped, needs_own_cluster, with_shared_rate
 from kingslayer.harness.plugin import scheduler
@@ -255,6 +256,15 @@ class SideBySide:
             scheduler.log(f"its run on the shared cluster stays in {outcome.summary.store}")
         self._queue.waiting.appendleft(run)
         return None
+
+    @property
+    def waiting(self) -> list[PlannedRun]:
+        """The runs that wait for a cluster, in the order in which they will start."""
+        return [*self._queue.waiting]
+
+    def test_of(self, config: RunConfig) -> SuiteTest:
+        """Return the test to which one of these runs belongs."""
+        return self._queue.planned[key_of(config)].test
 
     def _run_of(self, outcome: Outcome) -> PlannedRun:
         return self._queue.planned[key_of(outcome.config)]

@@ -126,18 +126,19 @@ def arguments_of(test: SuiteTest) -> dict[str, Any]:
     return read_options({"workload": test.workload, "nemesis": test.faults})
 
 
-def long_runs_early(runs: Sequence[PlannedRun]) -> list[PlannedRun]:
+def long_runs_early(runs: Sequence[PlannedRun], lengths_s: Mapping[str, float] = {}) -> list[PlannedRun]:
     """Move the long runs to the front, so that none ends the session alone.
 
-    The first run keeps its place, because it checks the description for all others.
+    The first run keeps its place, because it checks the description for all others. `lengths_s` has the length of each
+    test's run, if that is known before the boot.
     """
     first, *others = runs
     median_s = statistics.median(run.config.time_limit_s for run in runs)
 
-    def length(run: PlannedRun) -> tuple[bool, bool]:
+    def length(run: PlannedRun) -> tuple[float, bool, bool]:
         # Faults that wait for scripts take a run far beyond its time limit.
         scenario = scenario_in(run.config.nemesis)
         overruns = bool(scenario and scenario.facts.waits)
-        return overruns, run.config.time_limit_s > LONG_RUN * median_s
+        return lengths_s.get(run.test.id, 0.0), overruns, run.config.time_limit_s > LONG_RUN * median_s
 
     return [first, *sorted(others, key=length, reverse=True)]

@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Final
 
+from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
+from kingslayer.harness.batch.suite.entry import SuiteTest
+from kingslayer.harness.batch.suite.plan import SuitePlan
+from kingslayer.harness.subjects.cluster import planning
 from kingslayer.harness.subjects.cluster.driving.scenario import NO_LEASE, promises_failover, unmixed, why_no_episode
-from kingslayer.harness.subjects.cluster.driving.takeover import LONG_S, Takeover
-from kingslayer.harness.subjects.cluster.planning import Asked, Measurements, plan
+from kingslayer.harness.subjects.cluster.driving.takeover import Takeover
+from kingslayer.harness.subjects.cluster.planning import Asked, Measurements
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.results import Untested
-from kingslayer.reports.words import amount
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 _ADD_LEASE: Final = "add [lease] with its `key` and `ttl_s`"
+START_AND_END_S: Final = 15.0
+"""What the boot and the last phase add to a run of a small orchestrator."""
 
 
 def lacks(system: System, nodes: int) -> Iterator[Untested]:
@@ -55,35 +61,32 @@ def _scenarios_that_need_lease(system: System, nodes: int) -> list[str]:
     return [name for name, why in reasons.items() if why == NO_LEASE]
 
 
-def planned_lengths_s(system: System, runs: Sequence[RunConfig], impossible: Mapping[str, str]) -> list[float]:
-    """Return how long each of these runs will take, if the stated lease is long; otherwise nothing."""
-    lease = info_of(system).lease
-    if lease is None or lease.ttl_s < LONG_S:
-        return []
-    return [_length_s(system, config, impossible, lease.ttl_s) for config in runs]
-
-
-def forecast(lengths_s: Sequence[float]) -> str:
-    """Return a sentence about the time that runs of these lengths will take; "" if there are none."""
-    if not lengths_s:
-        return ""
-    return (
-        f"with this lease, expect about {_minutes(sum(lengths_s))} for {amount(len(lengths_s), 'test')} "
-        f"on one cluster, and no less than {_minutes(max(lengths_s))} on several. "
-        "With --cluster-budget, the most valuable takeovers come first"
-    )
-
-
-def _length_s(system: System, config: RunConfig, impossible: Mapping[str, str], ttl_s: float) -> float:
-    """Return the planned length of a run if each takeover lasts as long as the description says."""
+def planned_lengths_s(plan: SuitePlan, tests: Iterable[SuiteTest]) -> dict[str, float]:
+    """Return how long the run of each test should take, by its id; nothing unless the description states a takeover."""
+    system = plan.catalog.system
     info = info_of(system)
+    takeover_s = info.failover_s or (info.lease.ttl_s if info.lease else 0.0)
+    if not (takeover_s and topology_of(system).is_orchestrator):
+        return {}
+
+    lengths_s = {}
+    for test in tests:
+        with suppress(HarnessError):  # if its faults cannot be planned, the test itself says so
+            if not test.why_unfit:
+                lengths_s[test.id] = _length_s(system, plan.run_of(test).config, plan.catalog.impossible, takeover_s)
+    return lengths_s
+
+
+def _length_s(system: System, config: RunConfig, impossible: Mapping[str, str], takeover_s: float) -> float:
+    """Return the length of a run if each takeover lasts as long as the description says."""
     topology = topology_of(system)
     omitted = unmixed(system, impossible, scenarios.scenario_in(config.nemesis))
-    draft = plan_run(config, omitted, topology=topology)
-    asked = Asked(config=config, draft=draft, info=info, omitted=omitted, promises_failover=promises_failover(system))
-    measured = Measurements(takeover=Takeover(info.failover_s or ttl_s))
-    return plan(asked, topology, measured).config.time_limit_s
-
-
-def _minutes(seconds: float) -> str:
-    return f"{max(1, round(seconds / 60))} min"
+    asked = Asked(
+        config=config,
+        draft=plan_run(config, omitted, topology=topology),
+        info=info_of(system),
+        omitted=omitted,
+        promises_failover=promises_failover(system),
+    )
+    planned = planning.plan(asked, topology, Measurements(takeover=Takeover(takeover_s)))
+    return planned.config.time_limit_s + START_AND_END_S

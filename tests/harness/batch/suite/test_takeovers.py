@@ -1,7 +1,5 @@
 """What a session says about an orchestrator before its first run."""
 
-import re
-
 import pytest
 from msgspec.structs import replace
 
@@ -10,10 +8,15 @@ from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.batch.sessions.overview import Overview
 from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord
 from kingslayer.harness.batch.sessions.situations import situation_rows
+from kingslayer.harness.batch.suite.catalog import Catalog
+from kingslayer.harness.batch.suite.defaults import RunDefaults
+from kingslayer.harness.batch.suite.plan import SuiteOptions, long_runs_early, plan_suite
 from kingslayer.harness.batch.suite.scope import scope_of
-from kingslayer.harness.batch.suite.takeovers import forecast, lacks, planned_lengths_s
+from kingslayer.harness.batch.suite.takeovers import lacks, planned_lengths_s
+from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.harness.subjects.cluster.driving.scenario import UNREADABLE_STORE, why_unfit
 from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Summary
@@ -73,14 +76,33 @@ def test_the_page_lists_what_the_description_leaves_untested(described, tmp_path
     assert {"fencing", "a failover of db"} <= {what for what, _ in page.untested}
 
 
-def test_the_forecast_grows_with_the_lease(described):
-    def minutes(ttl_s):
-        system = described(LEASE.replace("60", str(ttl_s)))
-        run = RunConfig(system="any", backend="netns", nodes=2, nemesis=("renewal-fails",), adapts=("time_limit",))
-        return [*map(int, re.findall(r"(\d+) min", forecast(planned_lengths_s(system, [run] * 10, {}))))]
+def suite_of(tmp_path, top):
+    file = tmp_path / f"suite{len([*tmp_path.iterdir()])}.toml"
+    file.write_text(DESCRIPTION.format(top=top, peers="", store="redis"))
+    config = configure(str(file), {"backend": "netns", "nodes": 3, "seed": 1})
+    config = replace(config, adapts=("time_limit",))
+    testbed = Session.find(config)
+    config = testbed.fill(config)
+    return plan_suite(Catalog(testbed, config), SuiteOptions(RunDefaults(config)))
 
-    assert minutes(3) == []
-    assert minutes(60)[0] > minutes(20)[0] > minutes(20)[1]
+
+def test_the_planned_lengths_grow_with_the_stated_takeover(tmp_path):
+    def total_s(top):
+        plan = suite_of(tmp_path, top)
+        return sum(planned_lengths_s(plan, plan.short).values())
+
+    assert total_s("") == 0
+    assert 0 < total_s(LEASE.replace("60", "3")) < total_s(LEASE.replace("60", "20")) < total_s(LEASE)
+    assert total_s("failover_s = 60") > total_s("failover_s = 3") > 0
+
+
+def test_the_runs_that_a_lease_makes_longest_start_first(tmp_path):
+    plan = suite_of(tmp_path, LEASE)
+    lengths_s = planned_lengths_s(plan, plan.short)
+    first, *others = long_runs_early([plan.run_of(test) for test in plan.short], lengths_s)
+    in_order_s = [lengths_s[run.test.id] for run in others]
+    assert first.test == plan.short[0]
+    assert in_order_s == sorted(in_order_s, reverse=True)
 
 
 @pytest.mark.parametrize("scenario", ["renewal-fails", "statement-fails-once"])

@@ -8,7 +8,6 @@ from contextlib import suppress
 
 import pytest
 
-from kingslayer.harness.plugin.live import time_left_s, usual_run_s
 from kingslayer.history.onset import onset
 from kingslayer.reports.logs import merge
 from tests.support.real.judged import COMMAND, judged, latest
@@ -101,21 +100,6 @@ def test_a_terminal_gets_a_status_line_that_is_rewritten(tmp_path):
     assert b"register" in shown
     assert b"\n" not in shown
     assert shown.endswith(b"\x1b[J")
-
-
-def test_the_estimate_shares_the_waiting_runs_among_the_clusters():
-    """Two clusters have 20 s and 10 s of their runs left, and three runs of 30 s wait."""
-    assert time_left_s(30, [10, 20], 3) == 60
-
-
-@pytest.mark.parametrize("durations_s", [[], [5]])
-def test_the_estimate_learns_from_runs_that_have_not_ended(durations_s):
-    """Two runs have lasted for two minutes, so neither the first guess nor one quick run is typical."""
-    assert usual_run_s(durations_s, [120, 120]) > 100
-
-
-def test_the_first_estimate_of_a_run_follows_from_a_long_lease():
-    assert [usual_run_s([], [age_s], lease_s=60) for age_s in (5, 120)] == [150, 150]
 
 
 def test_an_exit_ends_the_waits_as_a_panic_does(tmp_path):
