@@ -12,6 +12,7 @@ from typing import Final
 
 from kingslayer.api.parts import SeenStatement
 from kingslayer.api.protocols import Cluster
+from kingslayer.api.topology import topology_of
 from kingslayer.nemesis.measure import signal_servers, states, wait_states
 from kingslayer.nemesis.statement_relays import Relays
 from kingslayer.platforms.signals import SIGKILL
@@ -76,14 +77,28 @@ class FailedStarts:
             await signal_servers(cluster.nodes, self._names, SIGKILL)
             await wait_states(cluster.nodes, self._names, {"dead"}, "the servers did not all die after SIGKILL")
             await self._relays.arm(START, (), ())  # the relay counts connections from here on
+            hits = len((await self._relays.report()).hits)
             await self._relays.arm(START, self._names, wanted)
 
-            end_s = self._clock() + READY_S
-            while not await self._supervise() and self._clock() < end_s:
+            begin_s = self._clock()
+            while self._clock() < begin_s + READY_S:
+                if await self._supervise() and await self._has_started(begin_s, hits):
+                    break
                 await asyncio.sleep(POLL_S)
             await asyncio.sleep(SETTLE_S)
         finally:
             cluster.traffic.stops.discard(START)
+
+    async def _has_started(self, since_s: float, earlier_hits: int) -> bool:
+        """Return whether an orchestrator has come as far as its store. Without `ready`, it seems to serve at once.
+
+        Other replicas may connect only at their first request.
+        """
+        if not topology_of(self._cluster.system).is_orchestrator:
+            return True
+        waited_s = self._clock() - since_s
+        report = await self._relays.report()
+        return len(report.hits) > earlier_hits or any(seen.idle_s < waited_s for seen in report.seen.values())
 
     async def _resumes(self, usual: Mapping[str, SeenStatement]) -> bool:
         """Return whether all replicas serve, and each statement that used to recur comes again."""

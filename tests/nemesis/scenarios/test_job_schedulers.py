@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.generated.controls import OVER_STORE
 from tests.clusters.systems.described.test_described import kingslayer, write
-from tests.support.real.judged import judged
+from tests.support.real.judged import judged, latest, scheduled
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
@@ -59,6 +59,19 @@ def test_a_correct_design_passes(design, nemesis, tmp_path):
 def test_a_leader_that_gives_up_late_starts_jobs_twice(tmp_path):
     summary = played(tmp_path, "trusts-too-long", "renewal-fails", "invalid")
     assert {anomaly["kind"] for anomaly in summary["anomalies"]} == {"job started twice"}
+
+
+def test_a_fault_at_the_start_waits_for_a_scheduler_that_starts_slowly(tmp_path):
+    """Each restart needs longer to reach the store than a statement may stay away."""
+    file = described(tmp_path, "plain")
+    slow = "import os, time\nif os.path.exists('started'):\n    time.sleep(12)\nopen('started', 'w').close()\n"
+    script = tmp_path / "job_scheduler.py"
+    script.write_text(slow + script.read_text())
+    fault = {"kind": "statement", "start_s": 1, "stop_s": 2}
+    params = {"target": "all", "nodes": ["n1", "n2"], "action": "start", "statements": ["connection 1"]}
+    judged(tmp_path, file, *SMALL, *scheduled(tmp_path, fault | {"params": params}), limit_s=4)
+    (played_fault,) = latest(tmp_path).history().faults
+    assert played_fault.params["hits"]
 
 
 def test_a_key_that_no_request_names_is_an_error(tmp_path):
