@@ -28,7 +28,9 @@ from kingslayer.checkers.elections import job_names
 from kingslayer.checkers.elections.jobs import JobStarts
 from kingslayer.checkers.elections.late_work import LONG_NS, LateWork, late_work_in
 from kingslayer.checkers.elections.work_log import (
+    LATE_ROUNDS,
     NOTICE_NS,
+    PACE_MARGIN,
     Disturbance,
     Shard,
     Work,
@@ -45,9 +47,12 @@ from kingslayer.checkers.words import seconds, show
 from kingslayer.history import checks
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.verdict import Verdict
+from kingslayer.units import SECOND_NS
 
 UNUSUAL_ROUNDS: Final = 4
 """A late round may be larger than all earlier ones. Up to this many usual rounds, only `batch` can rule that out."""
+_SPARE_ROUNDS: Final = 2
+"""One round beyond what may be explained, and one that the heal cuts off."""
 _NEEDS_BATCH: Final = (
     "it may have claimed those jobs before the takeover. Say in [server] how many jobs a node claims at most, such as "
     "`batch = 1`"
@@ -161,6 +166,13 @@ class SingleWorker:
         may_be_batch = has_jobs and (late.length_ns <= LONG_NS or job_names.precede_successor(late, shard.work))
         may_be_round = late.is_burst and late.excess <= held_back + UNUSUAL_ROUNDS * shard.pace.round_lines
         return _NEEDS_BATCH if may_be_batch or may_be_round else ""
+
+
+def provable_burst_s(period_s: float, takeover_s: float) -> float:
+    """Return how long an old leader must work beside its successor, until its lines are a proof even in one burst."""
+    rounds = LATE_ROUNDS + UNUSUAL_ROUNDS + _SPARE_ROUNDS
+    may_be_buffered_s = PACE_MARGIN * (takeover_s + NOTICE_NS / SECOND_NS)
+    return PACE_MARGIN * rounds * period_s + may_be_buffered_s - takeover_s
 
 
 def _has_ended(late: LateWork, shard: Shard) -> bool:

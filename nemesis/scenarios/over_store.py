@@ -58,6 +58,7 @@ class Timings(NamedTuple):
         leads_by_session: a leader stays in place while its connection is open, so no pause leads to a takeover.
         takeover_s: how long the other nodes need to replace a silent leader.
         overlap_s: how long an old leader needs to contradict its successor.
+        burst_s: the same for one whose output hangs with its renewal, and arrives all at once.
         patience_s: how long to wait for a successor.
         proof_s: the same, where the lack of one is an anomaly.
         work_round: set if the system promises fencing, and its leader's queries form rounds.
@@ -69,6 +70,7 @@ class Timings(NamedTuple):
     patience_s: float = 30.0
     proof_s: float = 30.0
     work_round: Round | None = None
+    burst_s: float = 0.0
 
     @property
     def watch_s(self) -> float:
@@ -260,6 +262,8 @@ class _Episodes:
     def _failed_renewal(self, action: str) -> Iterator[Episode]:
         if self._has_standbys and self._can_aim_at_lease and not self._timings.leads_by_session:
             fault = self._until_successor("statement", self._leader | {"action": action, "lease": True})
+            if action == "delay":
+                fault = replace(fault, lasts=max(fault.lasts, fault.write_after + self._timings.burst_s))
             yield Episode([fault], self._timings.overlap_s, like=["service-cut"])
 
     def _stores_that_tolerate(self, family: str) -> list[Store]:

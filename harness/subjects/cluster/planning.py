@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import Topology
 from kingslayer.checkers.elections.late_work import TURNS
+from kingslayer.checkers.elections.work import provable_burst_s
 from kingslayer.checkers.elections.work_log import SESSION_NOTICE_NS
 from kingslayer.checkers.every_run.serving import outage_bound_s
 from kingslayer.harness.subjects.cluster.driving.failover import PATIENCE_S, failover_timeout_s
@@ -250,6 +251,7 @@ def _timings(asked: Asked, measured: Measurements) -> Timings:
         patience_s=round(patience_s, 1),
         proof_s=round(proof_s if asked.promises_failover else patience_s, 1),
         work_round=measured.work_round,
+        burst_s=round(provable_burst_s(measured.work_period_s, takeover_s), 1) if info.work_lines else 0.0,
     )
 
 

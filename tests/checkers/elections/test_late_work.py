@@ -3,7 +3,7 @@
 import pytest
 
 from kingslayer.api.stated_work import StatedWork
-from kingslayer.checkers.elections.work import SingleWorker
+from kingslayer.checkers.elections.work import SingleWorker, provable_burst_s
 from kingslayer.history.op import WORK
 from tests.checkers.elections.test_work import LOOK_S, TWO, with_effects
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, history
@@ -73,6 +73,15 @@ def answer(*parts, **facts):
 )
 def test_the_lines_of_one_look_are_counted(fault, lines, stated, expected):
     assert answer(*takeover(), [look("n1", 16.1, lines=lines)], fault, **stated) == expected
+
+
+@pytest.mark.parametrize("takeover_s", [1, 3, 12])
+def test_a_hang_of_the_planned_length_proves_its_burst(takeover_s):
+    """The old leader works all the time, and its lines arrive at the heal."""
+    heal_s = 5.1 + takeover_s + provable_burst_s(0.5, takeover_s)
+    hang = with_effects("service-cut", 5.1, heal_s, "cuts-links", "loses-service")
+    burst = [look("n1", heal_s + 0.05, lines=int(2 * (heal_s - 5)))]
+    assert answer(works("n1", 1, 5), works("n2", 5 + takeover_s, 50), burst, hang) == TWO
 
 
 def test_a_burst_is_no_proof_if_its_node_has_taken_over_again():

@@ -38,6 +38,11 @@ def test_a_cut_outlasts_the_takeover_and_is_watched_as_long_again(takeover_s):
     assert cut.stop_s - cut.start_s == following.start_s - cut.stop_s == takeover_s + 4
 
 
+def test_only_a_hung_renewal_lasts_until_a_burst_would_be_a_proof():
+    refusal, hang = steps("renewal-fails", takeover_s=3, overlap_s=4, burst_s=10)
+    assert [step.stop_s - step.start_s for step in (refusal, hang)] == [7, 13]
+
+
 def test_a_dead_member_waits_for_a_write_from_after_the_lease():
     """A leader that knows only this member still works on what is left of its lease."""
     kill, *_ = steps("store-fails-over", takeover_s=3)
