@@ -18,8 +18,8 @@ RUNNING_PERIODS: Final = 1.5
 """The jobs of a node's last two rounds may be running, because a round may report those of the one before it."""
 _NEEDS_JOB_S: Final = "those jobs may still have been running. Add `job_s` to [lease], or `batch` to [server]"
 _NEEDS_SHARED_JOBS: Final = (
-    "each node may count its own jobs. If it does, remove the group `job` from `work_lines`. If all nodes log the same "
-    "name for one job, add `shared_jobs = true` to [server]"
+    "each node may count its own jobs. If all nodes log the same name for one job, add `shared_jobs = true` to "
+    "[server]. If they do not, remove the group `job` from `work_lines`, which drops the rule that no job starts twice"
 )
 _NEEDS_BUFFERED: Final = (
     "those may be retries of jobs whose lines were held back. Add `buffered = true` to [server] if that can happen, or "

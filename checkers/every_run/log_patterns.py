@@ -250,7 +250,7 @@ def _symptom(history: History, op: Op, line: LoggedLine, bug: tuple[object, Cras
 
     summary = seen
     if line.child and line.signal:
-        summary += f". If that process may crash, declare it: children_may_crash = [{json.dumps(line.child)}]"
+        summary += f". If all children of that name may crash, add: children_may_crash = [{json.dumps(line.child)}]"
     finding = Finding(line.pattern, summary, (op,), logged=line.line, place=line.place)
     # Lines with the same `bug` are reported as one.
     _, crash = bug
