@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 """The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
 IS_EXTRA: Final[pytest.StashKey[bool]] = pytest.StashKey()
 """Marks the tests that a budget adds to the short suite."""
-PLANNED_LENGTHS_S: Final[pytest.StashKey[dict[str, float]]] = pytest.StashKey()
+PLANNED_LENGTHS_S: Final[pytest.StashKey[Mapping[str, float]]] = pytest.StashKey()
 """The key under which pytest's config has the length of each test's run, if a stated takeover decides that."""
 
 
