@@ -1,8 +1,8 @@
-"""The public surface of the installed release, as data.
+"""The names that the manual and the examples of the installed release show, as data.
 
-    python tests/released/surface.py CHECKOUT > tests/released/COMMIT/surface.json
+    python tests/released/surface.py CHECKOUT > tests/released/surface.json
 
-Run it once for each release, with that release's Python and a checkout of its commit.
+Run it after each release, with that release's Python and a checkout of its commit.
 """
 
 import ast
@@ -22,16 +22,14 @@ from _pytest.config.argparsing import Parser
 
 import kingslayer
 
-OURS = ("kingslayer", "checkers", "clusters", "harness", "nemesis", "reports", "workloads")
-"""The packages of all releases."""
-IMPORT = re.compile(rf"^\s*(from (?:{'|'.join(OURS)})[\w.]* import (?:\([^)]*\)|.*))", re.MULTILINE)
+IMPORT = re.compile(r"^\s*(from kingslayer[\w.]* import (?:\([^)]*\)|.*))", re.MULTILINE)
 DEFINED = re.compile(r"^(?:class |def )?([A-Za-z]\w+)(?:\(|:| =)", re.MULTILINE)
 METHODS = {"__call__", "__enter__", "__exit__", "__iter__", "__len__", "__getitem__"}
 
 
 def is_ours(value):
     """Return whether kingslayer defines a function or class."""
-    return str(getattr(value, "__module__", "")).split(".")[0] in OURS
+    return str(getattr(value, "__module__", "")).split(".")[0] == "kingslayer"
 
 
 def members(kind):
@@ -63,16 +61,17 @@ def parameters(value):
 
 def public_names(checkout):
     """Yield (module, name) for what is exported, what the manual documents, and what examples and pages import."""
-    for package in ("kingslayer", "kingslayer.checkers", "kingslayer.team", "checkers"):
-        with suppress(ModuleNotFoundError):
-            yield from ((package, name) for name in importlib.import_module(package).__all__)
-    files = [*checkout.glob("*.md"), *checkout.glob("docs/*.md"), *checkout.glob("examples/**/*.py")]
+    for package in ("kingslayer", "kingslayer.checkers", "kingslayer.team"):
+        yield from ((package, name) for name in importlib.import_module(package).__all__)
+    files = [*checkout.glob("*.md"), *checkout.glob("docs/**/*.md"), *checkout.glob("examples/**/*.py")]
     for text in map(Path.read_text, [*files, *checkout.glob("harness/**/*.py.in")]):
         for statement in (ast.parse(line).body[0] for line in IMPORT.findall(text)):
             yield from ((statement.module, alias.name) for alias in statement.names)
         for path in re.findall(r"^::: (\S+)", text, re.MULTILINE):
             if not inspect.ismodule(value := pkgutil.resolve_name(path)):
-                yield tuple(path.rsplit(".", 1))
+                owner = path.rpartition(".")[0]
+                is_method = not inspect.ismodule(pkgutil.resolve_name(owner))
+                yield tuple((owner if is_method else path).rsplit(".", 1))
                 continue
             names = DEFINED.findall(inspect.getsource(value))
             yield from ((path, name) for name in names if hasattr(value, name))
@@ -117,9 +116,8 @@ def pytest_names():
 
 def routes():
     """Yield the routes of `kingslayer serve`, and the coordinator's requests with their fields."""
-    from kingslayer.clusters.systems.coordinator.node import api
-
     from kingslayer.addons.serve import run_routes, store_routes
+    from kingslayer.coordinator.node import api
 
     for prefix, module in (("", store_routes), ("/runs/NAME/TIME", run_routes)):
         yield from (f"serve {method} {prefix}{route.path}" for route in module.ROUTES for method in route.methods)
@@ -141,12 +139,13 @@ def json_members(kind, path):
 
 def words():
     """Return all that is public and no name of Python: commands, flags, routes, members of files, and choices."""
-    from kingslayer.config import RunRecord
-    from kingslayer.harness.night import known, plan, results
-
     from kingslayer import checkers, nemesis, workloads
     from kingslayer.clusters.systems import SYSTEMS
+    from kingslayer.harness.batch.night import plan
+    from kingslayer.harness.batch.results import results
     from kingslayer.harness.cli.main import cli
+    from kingslayer.harness.findings import known
+    from kingslayer.options.config import RunRecord
 
     files = {"run": RunRecord, "event": kingslayer.Op, "verdict": kingslayer.Summary, "schedule": kingslayer.Schedule}
     files |= {"night": plan.Night, "known": known.Known, "results": results.Results}

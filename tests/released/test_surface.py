@@ -1,4 +1,4 @@
-"""All that a release made public is still there. Additions pass; a removal fails."""
+"""All that the manual of the last release shows is still there. Additions pass; a removal fails."""
 
 import importlib
 import json
@@ -7,17 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.compat.old_names import ARGUMENTS, NAMES
 from tests.released import surface
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.* is deprecated. use :DeprecationWarning")]
+pytestmark = pytest.mark.slow
 
-SURFACES = {path.parent.name: json.loads(path.read_text()) for path in Path(__file__).parent.glob("*/surface.json")}
-PACKAGED = [release for release, each in SURFACES.items() if "words" in each]
-"""The releases that are one package. Of the first release, only the names are pinned."""
-WITH_MODULES = [release for release, each in SURFACES.items() if "modules" in each]
-"""The releases whose internal modules are pinned, too. Of later ones, only the documented names are."""
-HINT = "a release had these: keep them, or add them to src/kingslayer/compat/old_names.py"
+SURFACE = json.loads(Path(__file__).with_name("surface.json").read_text())
+HINT = "the last release shows these: keep them, or give the upgrade step in the changelog and take them off the list"
 
 
 def breaks(old, new):
@@ -50,9 +45,6 @@ def problem(path, old):
         value = getattr(importlib.import_module(module), name)
     except (ImportError, AttributeError):
         return "it is gone"
-    today = f"{getattr(value, '__module__', '')}:{name}.{member or '__init__'}"
-    if today in NAMES or today in ARGUMENTS or f"{name}.{member}" in ("Node.clock", "Node.memory"):
-        return ""  # test_old_names.py tries these
     if member and not (hasattr(value, member) or member in surface.members(value)):
         return "it is gone"
     new = surface.parameters(getattr(value, member, None) if member else value)
@@ -61,40 +53,25 @@ def problem(path, old):
     return "" if old is None or new is None else breaks(old, new)
 
 
-@pytest.mark.parametrize("release", SURFACES)
-def test_python_names_take_the_same_calls(release):
+def test_python_names_take_the_same_calls():
     """Each exported, documented or imported name exists, with its members, and takes the arguments that it took."""
-    found = {path: why for path, old in SURFACES[release]["python"].items() if (why := problem(path, old))}
+    found = {path: why for path, old in SURFACE["python"].items() if (why := problem(path, old))}
     assert found == {}, HINT
 
 
-@pytest.mark.parametrize("release", PACKAGED)
-def test_no_capability_asks_for_more(release):
+def test_no_capability_asks_for_more():
     """A protocol that is tested with isinstance has no new member, which the user's class would lack."""
-    for path in SURFACES[release]["python"]:
+    for path in SURFACE["python"]:
         module, _, name = path.partition(":")
         kind = getattr(importlib.import_module(module), name, None)
         if getattr(kind, "_is_runtime_protocol", False) and typing.Protocol in kind.__bases__:
-            known = {each.rpartition(".")[2] for each in SURFACES[release]["python"] if f":{name}." in each}
+            known = {each.rpartition(".")[2] for each in SURFACE["python"] if f":{name}." in each}
             assert surface.members(kind) <= known, path
 
 
-@pytest.mark.parametrize("release", WITH_MODULES)
-def test_each_module_imports(release):
-    """Each module of the release can be imported under the name that it had."""
-    gone = []
-    for name in SURFACES[release]["modules"]:
-        try:
-            importlib.import_module(name)
-        except ImportError:
-            gone.append(name)
-    assert gone == [], HINT
-
-
-@pytest.mark.parametrize("release", PACKAGED)
-def test_commands_flags_routes_and_members_stay(release):
+def test_commands_flags_routes_and_members_stay():
     """Commands, flags, pytest's options and fixtures, routes, members of files and names to choose are all there."""
-    assert sorted(set(SURFACES[release]["words"]) - set(surface.words())) == []
+    assert sorted(set(SURFACE["words"]) - set(surface.words())) == []
 
 
 @pytest.mark.parametrize(

@@ -189,10 +189,10 @@ def circles(graph: dict[str, set[str]]) -> Iterator[list[str]]:
 
 
 def test_modules_are_named_in_full() -> None:
-    """No file names `harness.…` without `kingslayer.`: that form is deprecated."""
+    """No file names `harness.…` without `kingslayer.`: an installed package has no such module."""
     short = {}
     for path in python_files():
-        if path.name in ("test_layers.py", "old_names.py", "test_old_names.py", "test_wheel.py"):
+        if path.name == "test_layers.py":
             continue
         words = [name for name in imports(path) if name.split(".")[0] in FOLDERS]
         words += UNPREFIXED.findall((ROOT / path).read_text())

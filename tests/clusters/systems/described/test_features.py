@@ -9,9 +9,11 @@ import pytest
 
 from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
+from kingslayer.api.features import facts_of
 from kingslayer.clusters.systems.described.system import system_class
 from kingslayer.harness.subjects.cluster.driving.features import features_of
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.data.queue import QueueWorkload
 from tests.clusters.systems.described.described import described
 from tests.wording import gives
@@ -87,8 +89,7 @@ def test_a_description_of_the_whole_protocol_keeps_every_check(tmp_path):
     lines = [f"{name} = {claim}" for name in ("claim", "offer", "steal")]
     lines += [f'{name} = {{ request = "POST /", result = "/x" }}' for name in ("submit", "complete", "fail", "status")]
     found = features(tmp_path, "\n".join(["[client.tasks]", *lines]))
-    with pytest.deprecated_call():
-        assert found.is_full("tasks") is found.keeps("lasting_status", "steal") is True
+    assert facts_of("tasks", found) >= {WHOLE_PROTOCOL, "lasting_status", "steal"}
 
 
 @pytest.mark.parametrize(
