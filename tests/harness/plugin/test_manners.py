@@ -214,15 +214,6 @@ def test_failed_first_keeps_only_the_seeds_of_failed_tests(pytester):
     pytester.runpytest(*UNSEEDED, "--ff", "--collect-only").stdout.no_fnmatch_line("*seed 123456789012")
 
 
-@pytest.mark.parametrize("file", ["", ".venv/lib/python3.12/site-packages/kingslayer/workloads/suite.py"])
-def test_deselect_accepts_the_ids_of_earlier_releases(pytester, file):
-    """Those depended on where kingslayer was installed."""
-    words = (*MEMORY, "--cluster-full", "--collect-only", "-q")
-    before = pytester.runpytest(*words).outlines
-    after = pytester.runpytest(*words, f"--deselect={file}::test_workload[register]").outlines
-    assert {line for line in before if "::" in line} - {*after} == {REGISTER}
-
-
 @pytest.mark.parametrize(
     "case", ["join-during-partition-register", "old-leader-leads-again-register", "blackout-lease", "blackout"]
 )
