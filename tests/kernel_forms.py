@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 from types import ModuleType
 
-from kingslayer.compat.plain_kernel import plain
+from kingslayer._kernels import plain
 
 FORMS = ("compiled", "plain")
 

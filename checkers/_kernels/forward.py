@@ -20,7 +20,7 @@ if cython.compiled:
     from cython.cimports.kingslayer.checkers._kernels.bits import popcount
     from cython.cimports.kingslayer.checkers._kernels.moves import Moves
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     popcount = int.bit_count
     Moves = plain("kingslayer.checkers._kernels.moves").Moves

@@ -9,7 +9,7 @@ if cython.compiled:
     from cython.cimports.kingslayer.checkers._kernels.configs import Configs
     from cython.cimports.kingslayer.checkers._kernels.steps import Steps
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     popcount = int.bit_count
     Configs = plain("kingslayer.checkers._kernels.configs").Configs

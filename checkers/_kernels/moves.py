@@ -8,7 +8,7 @@ if cython.compiled:
     from cython.cimports.kingslayer.checkers._kernels.configs import Configs
     from cython.cimports.kingslayer.checkers._kernels.frontier import Frontier
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     Configs = plain("kingslayer.checkers._kernels.configs").Configs
     Frontier = plain("kingslayer.checkers._kernels.frontier").Frontier

@@ -14,12 +14,12 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HistoryError, UsageError
-from kingslayer.compat.format_version import decoded, stamped
-from kingslayer.compat.journals import upgraded_start, without_unset
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
+from kingslayer.migrations.format_version import decoded, stamped
+from kingslayer.migrations.journals import upgraded_start, without_unset
 from kingslayer.platforms.files import lock, point_link
 
 NIGHT: Final = "night-"

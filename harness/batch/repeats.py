@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from kingslayer.api.features import FINAL_EXPIRY
 from kingslayer.checkers.given_scripts import GivenScripts
-from kingslayer.compat.harness.marks import with_options_of_mark
 from kingslayer.harness.batch.builds import fingerprint
 from kingslayer.harness.batch.case_crashes import with_crash_of
 from kingslayer.harness.batch.driver import drive
@@ -34,6 +33,7 @@ from kingslayer.history.history import History
 from kingslayer.history.onset import onset
 from kingslayer.history.op import AWAIT
 from kingslayer.history.scripts import Lines, played_scripts
+from kingslayer.migrations.marks import with_options_of_mark
 from kingslayer.nemesis.schedule.moments import LOG_LINE
 from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.primitives.lock import LOCK_FINAL_EXPIRY
@@ -88,7 +88,9 @@ class Repetition:
     is_late: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
-        self.config = with_options_of_mark(self.config, self.case.bug)
+        bug = self.case.bug
+        if bug.is_limited_to_kinds and not bug.requests:
+            self.config = with_options_of_mark(self.config, bug.promises)
 
     @classmethod
     def in_batch(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:

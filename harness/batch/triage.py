@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.races import trigger_of
-from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.results.formats import JSON
 from kingslayer.harness.batch.results.results import FoundBug, Results, sort_findings
@@ -30,6 +29,7 @@ from kingslayer.harness.findings.sightings import BugSighting, SightedBug, group
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RUN, RunFolder
 from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.migrations.format_version import decoded
 
 NO_TICKET: Final = "no ticket yet"
 KNOWN_FILE: Final = Path("known.toml")

@@ -8,7 +8,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import force_setattr, replace
 
-from kingslayer.compat.harness.marks import upgraded_result
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.sightings import BugSighting, SightedBug, grouped
 
@@ -39,7 +38,8 @@ class Tried(msgspec.Struct, frozen=True, kw_only=True):
     bug: Bug = Bug()
 
     def __post_init__(self) -> None:
-        force_setattr(self, "bug", upgraded_result(self.bug, self.kinds))
+        if self.bug == Bug():  # a stored result may have only the kinds
+            force_setattr(self, "bug", Bug(kinds=self.kinds))
 
     @classmethod
     def of(cls, group: SightedBug, rates: Sequence[str], test: str = "", faults: Sequence[str] = ()) -> Tried:

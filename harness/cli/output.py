@@ -162,6 +162,6 @@ def result(summary: Summary, history: History, *, title: str = "", command: str 
 
 def json_result(summary: Summary) -> None:
     """Print a verdict as one JSON object."""
-    from kingslayer.compat.format_version import stamped
+    from kingslayer.migrations.format_version import stamped
 
     say(stamped(summary).decode())

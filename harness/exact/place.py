@@ -11,7 +11,6 @@ from typing import Final
 
 import msgspec
 
-from kingslayer.compat.format_version import stamped
 from kingslayer.harness.exact import box, emulator, run_files, system_files, tools
 from kingslayer.harness.exact.backend import GuestBackend
 from kingslayer.harness.exact.emulator import Base, EmulatedMachine, GuestImages
@@ -20,6 +19,7 @@ from kingslayer.harness.places import messages
 from kingslayer.harness.places.sandbox import Sandbox, SandboxJob
 from kingslayer.harness.run.store import RUN
 from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.migrations.format_version import stamped
 from kingslayer.text import progress
 
 EXACT: Final = "exact.json"

@@ -19,8 +19,6 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
-from kingslayer.compat.format_version import FORMAT
-from kingslayer.compat.marks_0_9 import upgraded_cause, upgraded_faults
 from kingslayer.harness.findings.bug import Bug
 from kingslayer.harness.findings.case_mistakes import check_keys, check_names, line_number, located
 from kingslayer.harness.findings.checkout import portable, project_of
@@ -39,6 +37,8 @@ from kingslayer.harness.subjects.cluster.registry import (
 )
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, lines_of
+from kingslayer.migrations.format_version import FORMAT
+from kingslayer.migrations.marks import upgraded_cause, upgraded_faults
 from kingslayer.nemesis.families import FAMILIES, is_built_in
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.schedule.script_faults import tells_nodes_apart

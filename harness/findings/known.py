@@ -13,7 +13,6 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.compat.format_version import FORMAT
 from kingslayer.harness.findings.bug import AnomalyTraits, Bug
 from kingslayer.harness.findings.case_mistakes import check_keys
 from kingslayer.harness.findings.signatures import Signature
@@ -21,6 +20,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly
+from kingslayer.migrations.format_version import FORMAT
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import RunConfig
 from kingslayer.options.limits import cut

@@ -10,7 +10,8 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HistoryError
+from kingslayer.api.errors import HarnessError, HistoryError
+from kingslayer.checkers.circumstances import CircumstanceReader
 from kingslayer.checkers.every_run.crashes import Crash, cause_in
 from kingslayer.checkers.every_run.log_patterns import LoggedLine
 from kingslayer.checkers.every_run.nodes import is_of_nodes
@@ -18,20 +19,22 @@ from kingslayer.checkers.every_run.recovery import Recovery, Silence
 from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.kept import is_kept
-from kingslayer.compat.harness.marks import message_of_exit, message_of_line
-from kingslayer.compat.harness.verdicts import upgraded_anomalies
+from kingslayer.checkers.words import how_ended
 from kingslayer.contract.blame import Charge, Explanation, advice, explanations
 from kingslayer.contract.terms import Contract
 from kingslayer.harness.findings import published
 from kingslayer.harness.findings.bug import LOST_STATE, AnomalyTraits, Bug
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.subjects.criteria import criteria_of
 from kingslayer.history.history import History
 from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.onset import after_first_crashes
 from kingslayer.history.op import ENDED, LOG, READY
 from kingslayer.history.timeline import CLOCK, POWER, RESTART
 from kingslayer.history.verdict import Anomaly, Summary
+from kingslayer.migrations.marks import message_of_exit, message_of_line
+from kingslayer.migrations.verdicts import upgraded_anomalies
 from kingslayer.options.config import RunConfig, RunRecord
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster
@@ -161,7 +164,8 @@ def sightings_in(
 
     sightings = []
     after_crashes = after_first_crashes(summary.anomalies, history)
-    for number, anomaly in enumerate(upgraded_anomalies(summary, record, history), 1):
+    anomalies = upgraded_anomalies(summary.anomalies, history, lambda: _reader_of(record, history).described)
+    for number, anomaly in enumerate(anomalies, 1):
         assert anomaly.circumstances
         # A crash, for example, shows in all runs on a cluster, and any of their workloads may have caused it.
         neighbours = record.shared_with if record and record.shared_with and is_of_nodes(anomaly, history) else ()
@@ -338,8 +342,15 @@ def _last_crash(anomaly: Anomaly, history: History) -> Crash:
     return history.value(ends[-1], EndedEvent).crash if ends else Crash()
 
 
+def _reader_of(record: RunRecord | None, history: History) -> CircumstanceReader:
+    if record:
+        with suppress(HarnessError):  # the workload may be a user's class that is not here
+            return CircumstanceReader(history, criteria_of(record).checkers())
+    return CircumstanceReader(history, ())
+
+
 def _last_words(anomaly: Anomaly, history: History) -> str:
     """Return the `message` of a plain exit; an empty string for any other anomaly."""
     events = (history.events[index] for index in anomaly.witness if 0 <= index < len(history.events))
     exits = [history.value(op, EndedEvent) for op in events if (op.f, op.type) == (ENDED, "ok")]
-    return message_of_exit(exits[0]) if exits else ""
+    return message_of_exit(how_ended(exits[0].code), exits[0].log) if exits else ""

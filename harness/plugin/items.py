@@ -36,6 +36,11 @@ def is_case(item: pytest.Item) -> bool:
     return PLANNED in item.stash
 
 
+def module_docstring(item: pytest.Item) -> str:
+    """Return the docstring of a test's module; "" if it has none."""
+    return (item.module.__doc__ or "") if isinstance(item, pytest.Function) else ""
+
+
 def as_parameters(test: SuiteTest) -> Any:
     """Return the `pytest.param` of a test."""
     marks = [pytest.mark.skip(test.why_unfit)] if test.why_unfit else []

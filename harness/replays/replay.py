@@ -15,7 +15,6 @@ import msgspec
 
 from kingslayer.api.errors import HarnessError, HistoryError, InternalError, UsageError
 from kingslayer.clusters.packages.binaries import sha256
-from kingslayer.compat.format_version import decoded
 from kingslayer.harness.exact import box, emulator, images, place, run_files
 from kingslayer.harness.exact.place import EXACT, GuestProgram, Inputs
 from kingslayer.harness.places.caller import SandboxedRun
@@ -30,6 +29,7 @@ from kingslayer.harness.signals.stop import Stop
 from kingslayer.harness.subjects.cluster.judging.criteria import criteria
 from kingslayer.harness.subjects.cluster.sandboxed import frozen
 from kingslayer.history.op import END, RUN, Op
+from kingslayer.migrations.format_version import decoded
 from kingslayer.options.config import RunRecord
 from kingslayer.options.limits import cut
 from kingslayer.release import REPORT_IT

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
 import msgspec
 
 from kingslayer.api.errors import ClusterError, HistoryError
-from kingslayer.compat.format_version import UPGRADE, decoded, is_later, stamped, unstamped
-from kingslayer.compat.records import missing_end, upgraded_record
 from kingslayer.harness.run import stored_paths
 from kingslayer.history.dated_log import Arrivals, DatedLog
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.tickets import Ticket, Tickets
 from kingslayer.history.verdict import Summary
+from kingslayer.migrations.format_version import UPGRADE, decoded, is_later, stamped, unstamped
+from kingslayer.migrations.records import missing_end, upgraded_record
 from kingslayer.options.limits import cut
 from kingslayer.platforms.files import open_regular, point_link, regular_files
 from kingslayer.release import VERSION

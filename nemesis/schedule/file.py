@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from kingslayer.api.errors import UsageError
-from kingslayer.compat.format_version import stamped
+from kingslayer.migrations.format_version import stamped
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.schedule.moments import LOG_LINE, MOMENTS
 from kingslayer.nemesis.schedule.overlap import check_count, first_conflict

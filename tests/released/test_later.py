@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import HistoryError, UsageError, check
-from kingslayer.compat.format_version import FORMAT, is_later
+from kingslayer.migrations.format_version import FORMAT, is_later
 from tests.released.record import SMALL, kingslayer
 from tests.wording import gives
 

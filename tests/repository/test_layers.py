@@ -43,8 +43,6 @@ UNPREFIXED = re.compile(rf"(?<![\w./-])(?:{'|'.join(FOLDERS)})(?:\.[a-z_]+)+(?::
 
 def folder_of(module: str) -> str:
     """Return the folder of a module: "kernel" for what lies in src/kingslayer/ itself."""
-    if f"{module}.".startswith("kingslayer.compat.harness."):
-        return "harness"
     name = module.split(".")[1] if "." in module else ""
     return name if name in MAY_IMPORT else "kernel"
 

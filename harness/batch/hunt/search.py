@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
-from kingslayer.compat.journals import FOLLOWS_SUITE, has_only_swarm_runs
 from kingslayer.harness.batch.driver import drive
 from kingslayer.harness.batch.hunt.plan import HuntPlan
 from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause
+from kingslayer.migrations.journals import FOLLOWS_SUITE, has_only_swarm_runs
 from kingslayer.options.config import RunConfig
 
 

@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.compat.format_version import decoded
 from kingslayer.harness.batch.journal import RUNS, JournalLine, in_store, lines_in
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.repeats import CaseResult, Repetition
@@ -22,6 +21,7 @@ from kingslayer.harness.findings.cases import known_line
 from kingslayer.harness.findings.known import Known
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.migrations.format_version import decoded
 from kingslayer.nemesis import scenarios
 from kingslayer.primitives.built_in import Addition
 from kingslayer.text.quoting import command_line

@@ -10,7 +10,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.compat.records import with_workloads_beside
 from kingslayer.harness.batch.shrink.anchors import ANCHOR_BYTES
 from kingslayer.harness.batch.shrink.cases import Case
 from kingslayer.harness.batch.shrink.guesses import as_played, guesses
@@ -26,6 +25,7 @@ from kingslayer.harness.subjects.cluster.registry import find_faults, find_workl
 from kingslayer.history.history import History
 from kingslayer.history.kinds import about
 from kingslayer.history.onset import onset
+from kingslayer.migrations.records import with_workloads_beside
 from kingslayer.nemesis.families import family, is_built_in
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import CLUSTER, RunRecord

@@ -23,12 +23,12 @@ from kingslayer.api.capabilities import actions_of
 from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import HasStatus, System
 from kingslayer.api.system_info import info_of
-from kingslayer.compat.format_version import stamped
 from kingslayer.harness.batch.suite.swarm import Recipe, draw_faults, in_rounds, swarm
 from kingslayer.harness.findings.published import why_unpromised
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.signals.hooks import is_users
 from kingslayer.harness.subjects.cluster.configure import EXACT, configure, left_open
+from kingslayer.migrations.format_version import stamped
 from kingslayer.nemesis import family, scenarios
 from kingslayer.nemesis.schedule.plan import STAY_MIN
 from kingslayer.nemesis.schedule.run_plan import families_of

@@ -29,7 +29,7 @@ if cython.compiled:
     from kingslayer._kernels.ids import ROOM, column
     from kingslayer._kernels.tokens import INTEGER, NULL, TEXT
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     def PyErr_CheckSignals():  # noqa: N802 - plain Python handles signals by itself
         return 0

@@ -17,7 +17,7 @@ import numpy as np
 if cython.compiled:
     from cython.cimports.kingslayer._kernels.ids import Ids
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     Ids = plain("kingslayer._kernels.ids").Ids
 

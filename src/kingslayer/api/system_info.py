@@ -16,7 +16,7 @@ from kingslayer.api.features import FULL, Features, is_full_name, with_short_nam
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.api.stated_work import StatedWork
-from kingslayer.compat.system_attributes import ONLY_IN_INFO, stated_in_attributes
+from kingslayer.migrations.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
 
 FAILOVER_MAX_S: Final = 3600

@@ -6,8 +6,8 @@ import re
 from enum import StrEnum
 from typing import Final
 
-from kingslayer.compat.events import WAITS_FOR_PROGRAM
 from kingslayer.history.op import Op
+from kingslayer.migrations.events import WAITS_FOR_PROGRAM
 
 _HELD_BACK_PREFIXES: Final = ("not sent", "this client ")
 """How kingslayer's own errors begin if it did not even try to reach the node."""

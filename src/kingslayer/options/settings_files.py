@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kingslayer.api.errors import UsageError
-from kingslayer.compat.format_version import unstamped
+from kingslayer.migrations.format_version import unstamped
 from kingslayer.options.limits import DIGITS_MAX, TOO_DEEP, TOO_MANY_DIGITS, is_too_deep
 from kingslayer.text.text_files import read_text
 

@@ -10,13 +10,13 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from kingslayer.compat.old_counts import COUNTS
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Anomaly, Summary
+from kingslayer.migrations.old_counts import COUNTS
 from kingslayer.primitives import tasks
 from kingslayer.primitives.registry import promise_table
 from kingslayer.promises import cluster

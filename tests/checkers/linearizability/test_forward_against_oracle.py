@@ -11,13 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kingslayer._kernels import plain
 from kingslayer.checkers import MODELS, Model
 from kingslayer.checkers._kernels import forward as compiled
 from kingslayer.checkers.linearizability import forward, search
 from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER, semaphore
-from kingslayer.compat.plain_kernel import plain
 from kingslayer.history.history import History
 from tests.checkers.brute_force import is_linearizable
 from tests.checkers.intervals import in_columns, split

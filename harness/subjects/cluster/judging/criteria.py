@@ -31,14 +31,13 @@ from kingslayer.checkers.given_scripts import GivenScripts
 from kingslayer.checkers.omissions import Omissions
 from kingslayer.checkers.own.checker import MissingCode
 from kingslayer.checkers.own.refusals import Refusals
-from kingslayer.compat.harness.scenarios import unrecorded_scenario
 from kingslayer.contract.terms import Contract
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.subjects.cluster.driving.scenario import old_holds_s
 from kingslayer.harness.subjects.cluster.judging.reached import Reached
 from kingslayer.harness.subjects.cluster.registry import find_system
 from kingslayer.history.scripts import given_in
-from kingslayer.nemesis.scenarios import ScenarioSpec
+from kingslayer.nemesis.scenarios import ScenarioSpec, scenario_in
 from kingslayer.options.config import DESCRIPTION, Expected, RunRecord
 from kingslayer.primitives.registry import LOADED, OWN, own_sentences
 from kingslayer.promises.cluster import FAILOVER, FENCING, NO_ERRORS, SINGLE_WORKER
@@ -238,7 +237,8 @@ def _of_scenario(record: RunRecord, workload: workloads.Workload) -> list[Checke
             orchestrator=record.expected.orchestrator,
         )
         return [reached]
-    if facts := unrecorded_scenario(record):
-        return [Reached(facts, record.schedule)]
+    with suppress(UsageError):  # a record may have only the scenario's name
+        if scenario := scenario_in(record.config.nemesis):
+            return [Reached(scenario.facts, record.schedule)]
     # Episodes suggest a scenario whose file is gone. The checker then reports that it could not check.
     return [Reached(None, record.schedule)] if any(step.episode for step in record.schedule.steps) else []

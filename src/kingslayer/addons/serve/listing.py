@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from kingslayer.api.errors import HarnessError
-from kingslayer.compat.format_version import UPGRADE
 from kingslayer.harness.run.store import HISTORY, VERDICT, RunFolder
+from kingslayer.migrations.format_version import UPGRADE
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.reports import text, words

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 UNCOMPILED = """
 import sys
-from kingslayer.compat.plain_kernel import plain
+from kingslayer._kernels import plain
 
 sys.modules["kingslayer.clusters._kernels.events"] = plain("kingslayer.clusters._kernels.events")
 from kingslayer.harness.cli.main import main

@@ -24,7 +24,7 @@ if cython.compiled:
     from kingslayer._kernels.ids import ROOM
     from kingslayer._kernels.tokens import FALSE, INTEGER, NULL, OTHER, PAIR, TEXT, TRUE
 else:
-    from kingslayer.compat.plain_kernel import plain
+    from kingslayer._kernels import plain
 
     def PyErr_CheckSignals():  # noqa: N802 - plain Python handles signals by itself
         return 0
