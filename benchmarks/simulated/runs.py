@@ -22,7 +22,7 @@ TELL_EVERY = 100
 def config_of(seed: int) -> RunConfig:
     """Return a run that is just long enough for one fault of each family."""
     return RunConfig(
-        system="coordinator", backend="memory", nodes=3, workload=WORKLOADS[seed % len(WORKLOADS)], nemesis=("all",),
+        system="coordinator", backend="simulated", nodes=3, workload=WORKLOADS[seed % len(WORKLOADS)], nemesis=("all",),
         time_limit_s=14.0, interval_s=1.5, rate=30.0, concurrency=9, seed=seed,
         options={"entries": "20" if seed % 2 else "20000"},
     )  # fmt: skip

@@ -44,11 +44,6 @@ class HasHosts(Protocol):
         """Remove what runs have left on the machines. Return what was removed, and what an active run still uses."""
 
 
-def backend_name(name: str) -> str:
-    """Return the name of a backend. Users and systems may also call the simulated one "memory"."""
-    return SIMULATED if name == "memory" else name
-
-
 def find_backend(name: str) -> BackendFactory:
     """Return the class of a backend.
 
@@ -58,7 +53,7 @@ def find_backend(name: str) -> BackendFactory:
     if name in BACKENDS and name != SIMULATED and not IS_POSIX:  # Windows cannot even import it
         require_linux(f"the backend {name}")
     try:
-        factory = BACKENDS[backend_name(name)]
+        factory = BACKENDS[name]
     except ModuleNotFoundError as error:
         raise UsageError(
             f"the backend {name} needs the Python package {error.name}", f"pip install {error.name}"
@@ -95,25 +90,22 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     if hosts and wanted not in ("", SSH):
         raise UsageError(f"the backend {wanted} cannot be used with --hosts", "leave out --hosts, or use --backend ssh")
     wanted = SSH if hosts else wanted
-    supported = [*map(backend_name, system.backends)]
     names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
     reasons = []
-    for asked in names:
-        name = backend_name(asked)
-        if name not in supported:
+    for name in names:
+        if name not in system.backends:
             find_backend(name)  # an unknown backend gets its own error
-            hint = f"choose one of the `backends` that the system supports: {', '.join(supported)}"
+            hint = f"choose one of the `backends` that the system supports: {', '.join(system.backends)}"
             raise UsageError(f"{system.name} does not run on the backend {name}", hint)
         if name != SIMULATED and not IS_LINUX:
             # Real backends need Linux. Raise, unless the simulated backend may still be tried.
-            if asked == names[-1] or SIMULATED not in map(backend_name, names):
+            if name == names[-1] or SIMULATED not in names:
                 require_linux(f"the backend {wanted}" if wanted else f"a real cluster of {system.name}")
             continue
 
         is_in_memory = name == SIMULATED and not info_of(system).has_programs
         factory: BackendFactory = resolve_name(_WITHOUT_PROGRAMS) if is_in_memory else find_backend(name)
-        extra_arguments = {SSH: [hosts], SIMULATED: [asked]}.get(name, [])
-        backend = factory(run_id, *extra_arguments)
+        backend = factory(run_id, hosts) if name == SSH else factory(run_id)
         unavailable = backend.probe()
         if unavailable is None:
             return backend

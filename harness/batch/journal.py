@@ -20,6 +20,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.migrations.format_version import decoded, stamped
 from kingslayer.migrations.journals import upgraded_start, without_unset
+from kingslayer.migrations.records import upgraded_config
 from kingslayer.platforms.files import lock, point_link
 
 NIGHT: Final = "night-"
@@ -183,7 +184,8 @@ def in_store(outcome: Outcome, store: Path) -> Outcome:
     def moved(summary: Summary) -> Summary:
         return replace(summary, store=summary.store and str(stored_paths.run_in(store, summary.store)))
 
-    return replace(outcome, summary=moved(outcome.summary), others=tuple(map(moved, outcome.others)))
+    others = tuple(map(moved, outcome.others))
+    return replace(outcome, config=upgraded_config(outcome.config), summary=moved(outcome.summary), others=others)
 
 
 def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> Iterator[tuple[Path, int]]:

@@ -39,6 +39,7 @@ from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, lines_of
 from kingslayer.migrations.format_version import FORMAT
 from kingslayer.migrations.marks import upgraded_cause, upgraded_faults
+from kingslayer.migrations.records import upgraded_config
 from kingslayer.nemesis.families import FAMILIES, is_built_in
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.schedule.script_faults import tells_nodes_apart
@@ -172,7 +173,7 @@ def read_case(path: Path, near: Path | None = None) -> RegressionCase:
     if file.script is None and not file.run:
         raise UsageError(f"{path} has neither a `script` nor a table [run]", HINT)
     try:
-        config = _config_of(file.run if file.script is None else _OF_SCRIPTS | file.run)
+        config = upgraded_config(_config_of(file.run if file.script is None else _OF_SCRIPTS | file.run))
     except (msgspec.ValidationError, UsageError) as error:
         raise UsageError(f"{path}: [run]: {getattr(error, 'message', error)}", HINT) from None
     if config.nemesis and file.fault:

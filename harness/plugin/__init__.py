@@ -321,9 +321,9 @@ def _experiment_without_cluster(
 def _simulated_config(request: pytest.FixtureRequest, backend: str) -> RunConfig:
     """Return the defaults of a test's runs in a session without a cluster. Skip the test unless it simulates."""
     __tracebackhide__ = True
-    from kingslayer.clusters.backends.choice import SIMULATED, backend_name, find_backend
+    from kingslayer.clusters.backends.choice import SIMULATED, find_backend
 
-    if backend_name(backend) != SIMULATED:
+    if backend != SIMULATED:
         if backend:
             find_backend(backend)  # a misspelt name must not skip the test
         pytest.skip(NEEDED)

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, FaultError, Inconclusive, UsageError
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.options import REPEATED_BY
@@ -102,7 +102,7 @@ class RunExperiment(RunWorkload):
         __tracebackhide__ = True
         if refused := [key for key in _OF_PLANS if key in values]:
             raise UsageError(f"an experiment has no `{refused[0]}`", "its block decides the faults and their times")
-        is_simulated = backend_name(values.get("backend", "")) == SIMULATED
+        is_simulated = values.get("backend") == SIMULATED
         if not is_simulated:
             refuse_cluster_options({key: value for key, value in values.items() if key != "nodes"}, system, seeds=1)
 

@@ -17,7 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.harness.batch.batch import Batch
 from kingslayer.harness.batch.headroom import Headroom, can_look, cpus
 from kingslayer.harness.batch.outcome import Outcome
@@ -246,7 +246,7 @@ class Regressions:
 
 def _needs_real_cluster(config: RunConfig) -> bool:
     """Return whether a run needs machines, unlike a simulation or the test of a library or a Maelstrom program."""
-    return config.subject == CLUSTER and backend_name(config.backend) != SIMULATED
+    return config.subject == CLUSTER and config.backend != SIMULATED
 
 
 def _neighbours(test: CaseTest) -> list[CaseTest]:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Node
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.relay.addresses import ports_of
 from kingslayer.clusters.systems.described.symptoms import UnknownTask
 from kingslayer.harness.run.observer import Observer
@@ -238,7 +238,7 @@ async def try_facet(calls: TrialCalls, make: Callable[[], Any], observer: Observ
 
 async def _prove(tried: Sequence[tuple[TrialCalls, Make]], cluster: Cluster, node: Node) -> None:
     """Prove that the clients send each request once."""
-    ports = [] if backend_name(cluster.backend.name) == SIMULATED else await ports_of(node)
+    ports = [] if cluster.backend.name == SIMULATED else await ports_of(node)
     if not ports:
         for calls, _ in tried:
             calls.skipped.append("could not check that requests are sent only once: the node has no network")

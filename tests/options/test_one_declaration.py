@@ -50,7 +50,7 @@ def test_a_case_loses_no_option(config, tmp_path, monkeypatch) -> None:
 def test_pytest_injects_as_many_faults_as_the_command(run_workload, tmp_path: Path, request, monkeypatch) -> None:
     """Where leases expire, a fault comes every 3 s."""
     monkeypatch.setattr(request.config.option, "cluster_store", str(tmp_path))
-    result = run_workload("lock", system="memory", backend="memory", nemesis="kill", time_limit=30, rate=5, seed=1)
+    result = run_workload("lock", system="memory", backend="simulated", nemesis="kill", time_limit=30, rate=5, seed=1)
     assert (result.record.config.interval_s, len(result.summary.faults)) == (3, 9)
 
 

@@ -79,7 +79,7 @@ def simulated(store: Path, bug: str = "", **given: Any) -> RunFolder:
         "interval_s": 2,
         "rate": 150,
     }
-    config = RunConfig(backend="memory", options={"bug": bug} if bug else {}, **(usual | given))
+    config = RunConfig(backend="simulated", options={"bug": bug} if bug else {}, **(usual | given))
     return session.run(config, store, Silent()).folder
 
 

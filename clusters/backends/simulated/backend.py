@@ -200,8 +200,8 @@ class SimulatedBackend(MemoryBackend):
     _network: SimulatedNetwork
     _files: ActiveRun | None = None
 
-    def __init__(self, run_id: str, name: str = MemoryBackend.name) -> None:
-        super().__init__(run_id, name)
+    def __init__(self, run_id: str) -> None:
+        super().__init__(run_id)
         self._run_id = run_id
         for part in ("packets", "clock", "disk", "flush_delay", "files"):
             del self.lacks[part]

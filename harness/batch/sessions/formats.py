@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import astuple, replace
 
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.harness.batch.campaign import report_link
 from kingslayer.harness.batch.outcome import Outcome, is_judged
 from kingslayer.harness.batch.results import formats as night
@@ -199,7 +199,7 @@ def _cells(overview: Overview) -> Iterator[tuple[tuple[str, str, str, str], Outc
             state = _ANYWAY
 
         system, workload, nemesis = outcome.combination
-        system += ", simulated" if backend_name(outcome.config.backend) == SIMULATED else ""
+        system += ", simulated" if outcome.config.backend == SIMULATED else ""
         if is_judged(outcome) or not run.is_scenario:
             for family, count in (faults or {"no verified fault": 0}).items():
                 yield (f"Faults: {system}", family, workload, state), outcome, count

@@ -48,7 +48,7 @@ from kingslayer.api.protocols import (
 )
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -382,7 +382,7 @@ class Cluster:
     @property
     def is_simulated(self) -> bool:
         """Whether the nodes are objects in this process, in virtual time."""
-        return backend_name(self.backend.name) == SIMULATED
+        return self.backend.name == SIMULATED
 
     @property
     def membership(self) -> HasMembership | None:

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, describe
 from kingslayer.api.system_info import info_of
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook, is_users
 from kingslayer.harness.subjects.cluster.own_faults import use_faults_of
@@ -171,10 +171,10 @@ def is_simulated(config: RunConfig) -> bool:
     if config.hosts:
         return False
     if config.backend:
-        return backend_name(config.backend) == SIMULATED
+        return config.backend == SIMULATED
     # A system lists its default backend first.
     backends = system_of(config).backends
-    return [*map(backend_name, backends)][:1] == [SIMULATED]
+    return [*backends][:1] == [SIMULATED]
 
 
 def system_of(config: RunConfig) -> Any:

@@ -10,15 +10,26 @@ from msgspec.structs import replace
 from kingslayer.history.op import END, Op
 
 if TYPE_CHECKING:
-    from kingslayer.options.config import RunRecord
+    from kingslayer.options.config import RunConfig, RunRecord
+
+
+def upgraded_backend(name: str) -> str:
+    """Return today's name of a backend. Up to 0.10.0, the simulated one was also stored as "memory"."""
+    return "simulated" if name == "memory" else name
+
+
+def upgraded_config(config: RunConfig) -> RunConfig:
+    """Return the stored settings of a run with today's name of its backend."""
+    return replace(config, backend=upgraded_backend(config.backend))
 
 
 def upgraded_record(record: RunRecord) -> RunRecord:
     """Return a record whose configuration names its subject. Before 0.3.0 it did not, and in 0.1.0 nothing did."""
-    subject = record.subject or ("maelstrom" if record.config.replay else "cluster")
-    if subject == record.config.subject:
-        return record
-    return replace(record, config=replace(record.config, subject=subject, subject_options=record.settings))
+    config = upgraded_config(record.config)
+    subject = record.subject or ("maelstrom" if config.replay else "cluster")
+    if subject != config.subject:
+        config = replace(config, subject=subject, subject_options=record.settings)
+    return replace(record, config=config)
 
 
 def with_workloads_beside(record: RunRecord) -> RunRecord:

@@ -171,7 +171,7 @@ def test_runs_end_when_their_pool_is_killed(table):
 
 
 def test_an_overdue_pool_ends_a_run_that_would_last_for_hours(tmp_path):
-    endless = RunConfig(system="memory", backend="memory", time_limit_s=99999, seed=1)
+    endless = RunConfig(system="memory", backend="simulated", time_limit_s=99999, seed=1)
     with RunPool(LocalExecutor(tmp_path, 1)) as pool:
         pool.stop_after(1)
         assert all(outcome.summary.verdict != "valid" for outcome in pool.as_completed([endless]))

@@ -70,7 +70,7 @@ def test_simulated_runs_need_no_cluster(pytester: pytest.Pytester) -> None:
         import pytest
         from kingslayer.api.errors import AnomalyFound, UsageError
 
-        RUNS = dict(system="memory", backend="memory", seeds=3, seed=5, time_limit=2)
+        RUNS = dict(system="memory", backend="simulated", seeds=3, seed=5, time_limit=2)
 
         def test_valid(run_workload):
             assert run_workload("lock", **RUNS).summary.seed == 5
@@ -265,7 +265,7 @@ def test_ini_twins(pytester: pytest.Pytester) -> None:
         [pytest]
         cluster = 4
         cluster_system = memory
-        cluster_backend = memory
+        cluster_backend = simulated
         cluster_nemesis = kill
         cluster_time_limit = 0.4
         cluster_seed = 11

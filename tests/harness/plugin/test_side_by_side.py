@@ -147,7 +147,7 @@ def test_ctrl_c_while_the_clusters_are_removed_is_remembered(tmp_path, monkeypat
 
 def test_a_timeout_cancels_a_run_that_waits_for_a_cluster(tmp_path):
     """The first run would last for hours."""
-    first, second = (planned(system="memory", backend="memory", time_limit_s=99999, seed=seed) for seed in (1, 2))
+    first, second = (planned(system="memory", backend="simulated", time_limit_s=99999, seed=seed) for seed in (1, 2))
     with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf)) as runs:
         runs.cancel(second)
         assert runs.outcome_of(second) is None

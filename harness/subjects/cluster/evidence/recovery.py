@@ -19,7 +19,7 @@ from kingslayer.api.errors import HarnessError, describe
 from kingslayer.api.protocols import Node
 from kingslayer.checkers.every_run.recovery import Silence
 from kingslayer.clusters.backends.agent_connection import AgentGone
-from kingslayer.clusters.backends.choice import SIMULATED, backend_name
+from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.signals.hooks import LIMITS_S, is_users
@@ -113,7 +113,7 @@ def is_virtual(config: RunConfig) -> bool:
 
     That is a simulation, or an `--exact` run, whose real servers run in an emulated VM.
     """
-    return config.exact or backend_name(config.backend) == SIMULATED
+    return config.exact or config.backend == SIMULATED
 
 
 async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]) -> None:

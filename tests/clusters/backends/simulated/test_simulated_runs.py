@@ -43,7 +43,7 @@ def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
     """This also holds where Python hashes texts in another way, and where the event loop is not compiled."""
     digests = set()
     for number, command in (("1", [KINGSLAYER]), ("2", [sys.executable, "-P", "-c", UNCOMPILED])):
-        words = "run coordinator --backend memory --workload watch --nemesis all --nodes 3 --seed 4"
+        words = "run coordinator --backend simulated --workload watch --nemesis all --nodes 3 --seed 4"
         short = "--time-limit 10 --interval 1 --rate 50"
         environment = os.environ | {"PYTHONHASHSEED": number}
         argv = [*command, *words.split(), *short.split(), "--store", str(tmp_path / number)]
@@ -132,7 +132,7 @@ def test_a_failed_boot_names_the_mistake_of_the_program(body: str, facts, tmp_pa
     """The System only knows that its nodes do not serve."""
     shutil.copy(ROOT / "examples/kv_system.py", tmp_path)
     (tmp_path / "kv_server.py").write_text(f"import time\nasync def simulated(*_): {body}")
-    words = "run kv_system:Kv --nodes 1 --backend memory --nemesis none"
+    words = "run kv_system:Kv --nodes 1 --backend simulated --nemesis none"
     found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (4, "")
     assert gives(" ".join(found.stderr.split()), *facts)

@@ -96,7 +96,7 @@ class Broken:
 class Several(Memory):
     """A system that would rather run elsewhere."""
 
-    backends = ("broken", "memory")
+    backends = ("broken", "simulated")
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def broken(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("broken")
 def test_the_first_backend_that_works_is_chosen(wording) -> None:
     """One that cannot work here is passed over, but not where it was asked for."""
-    assert choose_backend("", Several(), "test").name == "memory"
+    assert choose_backend("", Several(), "test").name == "simulated"
     with wording.raises(ClusterError, "broken", "no engine answers") as caught:
         choose_backend("broken", Several(), "test")
     assert caught.value.hint == "start it"
