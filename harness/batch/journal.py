@@ -19,9 +19,9 @@ from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.verdict import Summary
 from kingslayer.migrations.format_version import decoded, stamped
-from kingslayer.migrations.journals import upgraded_start, without_unset
 from kingslayer.migrations.records import upgraded_config
 from kingslayer.platforms.files import lock, point_link
+from kingslayer.release import VERSION
 
 NIGHT: Final = "night-"
 LATEST: Final = "latest-night"
@@ -34,6 +34,7 @@ class _Start(msgspec.Struct):
     night: Any
     seed: int
     build: str
+    kingslayer: str
 
 
 class JournalLine(msgspec.Struct, omit_defaults=True):
@@ -125,7 +126,7 @@ class RunJournal:
 def open_journal(
     store: Path, night: msgspec.Struct, seed: int, build: str = "", prefix: str = NIGHT
 ) -> Iterator[RunJournal]:
-    """Open the journal of an unfinished batch with the same settings and build, or start a new one.
+    """Open the journal of an unfinished batch with the same settings, build and kingslayer, or start a new one.
 
     Raises:
         UsageError: another command is running this campaign.
@@ -152,7 +153,7 @@ def open_journal(
                 RunFolder(folder).write(".write-test", "").unlink()
                 # The lock comes first. Otherwise another session could take this one for an interrupted one.
                 file = stack.enter_context(_locked(folder))
-                RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build))
+                RunFolder(folder).write_json(UNFINISHED, _Start(night, seed, build, VERSION))
 
             if prefix == NIGHT:
                 (folder / LATEST).unlink(missing_ok=True)  # a kill may have left it behind
@@ -192,8 +193,7 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> 
     """Yield the folder and the seed of each unfinished batch with these settings, the newest first."""
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
-            content = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), dict[str, Any], path)
-            start = msgspec.convert(upgraded_start(content, build), _Start)
-            has_same_settings = without_unset(msgspec.convert(start.night, type(night))) == without_unset(night)
-            if has_same_settings and start.build == build:
+            start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
+            settings = msgspec.to_builtins(msgspec.convert(start.night, type(night)))
+            if (settings, start.build, start.kingslayer) == (msgspec.to_builtins(night), build, VERSION):
                 yield path.parent, start.seed

@@ -13,7 +13,6 @@ from kingslayer.harness.batch.journal import RunJournal
 from kingslayer.harness.batch.outcome import Outcome
 from kingslayer.harness.batch.pool import RunPool
 from kingslayer.history.causes import Cause
-from kingslayer.migrations.journals import FOLLOWS_SUITE, has_only_swarm_runs
 from kingslayer.options.config import RunConfig
 
 
@@ -36,7 +35,6 @@ def search(
         ClusterError: the first runs were all errors.
         UsageError: what the user has chosen is not possible.
     """
-    _keep_order_of_runs(hunt_plan, journal)
     finished_seeds = {outcome.config.seed for outcome in journal.outcomes}
     main_fault_by_seed: dict[int, str] = {}
 
@@ -64,11 +62,3 @@ def search(
         return outcome.without_files() if is_uninteresting and not outcome.summary.anomalies else outcome
 
     return drive(pool, configs(), journal.add, accept=accept, is_search=True)
-
-
-def _keep_order_of_runs(hunt_plan: HuntPlan, journal: RunJournal) -> None:
-    """Let a resumed hunt choose its runs in the way in which it began."""
-    if has_only_swarm_runs(journal.folder, has_runs=bool(journal.outcomes)):
-        hunt_plan.follows_suite = False
-    elif hunt_plan.follows_suite:
-        (journal.folder / FOLLOWS_SUITE).touch()

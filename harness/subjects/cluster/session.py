@@ -23,7 +23,7 @@ from kingslayer.api.capabilities import services_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.parts import UNPRIVILEGED
 from kingslayer.api.protocols import Backend, HasUpgrades, System
-from kingslayer.api.system_info import info_of, misspellings
+from kingslayer.api.system_info import info_of, misspellings, require_facts_in_info
 from kingslayer.api.topology import Topology, topology_of
 from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.clusters.backends.choice import choose_backend
@@ -179,7 +179,7 @@ class Session:
         if testbed.why_backend:
             observer.phase(testbed.why_backend)
         if is_users(system):
-            _warn_of_ignored_settings(system, observer)
+            _check_settings(system, observer)
 
         paths = _install_versions(system, config)
         if testbed.sandbox:
@@ -434,11 +434,12 @@ def _announce_faults(
         )
 
 
-def _warn_of_ignored_settings(system: System, observer: Observer) -> None:
-    """Warn about attributes of a user's class that look like settings, and would be ignored silently."""
+def _check_settings(system: System, observer: Observer) -> None:
+    """Refuse the settings of a user's class that would be ignored, and warn about attributes that look like some."""
     info = info_of(system)
     if info.is_described:  # it warns of its own keys
         return
+    require_facts_in_info(system)
 
     facets = {*system.facets, *(name.partition("=")[0] for name in system.facets)}
     for name in sorted(info.features.keys() - facets):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, fields
 from difflib import get_close_matches
 from inspect import getattr_static
 from random import Random
@@ -16,7 +16,6 @@ from kingslayer.api.features import FULL, Features, is_full_name, with_short_nam
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.api.stated_work import StatedWork
-from kingslayer.migrations.system_attributes import ONLY_IN_INFO, stated_in_attributes
 from kingslayer.primitives.primitive import Primitive
 
 FAILOVER_MAX_S: Final = 3600
@@ -178,55 +177,48 @@ class SystemInfo:
             )
 
 
-_FIELDS: Final = tuple(field.name for field in fields(SystemInfo) if field.name not in ONLY_IN_INFO)
-"""The fields that an attribute of the same name can set."""
+_FIELDS: Final = tuple(field.name for field in fields(SystemInfo))
+_DISTINCTIVE_FIELDS: Final = tuple(name for name in _FIELDS if "_" in name or name == "survives")
+"""An attribute with such a name hardly means anything else, whereas many objects have `options` or `features`."""
 
 
 def info_of(system: object) -> SystemInfo:
     """Return what a System, or its class, states about itself."""
     info = getattr(system, "info", None)
-    attributes = stated_in_attributes(system, _FIELDS)
-    return replace(info if isinstance(info, SystemInfo) else SystemInfo(), **attributes)
+    return info if isinstance(info, SystemInfo) else SystemInfo()
+
+
+def require_facts_in_info(system: object) -> None:
+    """Raise ContractError if a system states a fact as an attribute of its own, where nothing reads it."""
+    info = info_of(system)
+    of_class = (name for name in _FIELDS if hasattr(type(system), name) and name not in ("lease", "work"))
+    for name in dict.fromkeys((*of_class, *_DISTINCTIVE_FIELDS)):
+        value = getattr(system, name, getattr(info, name))
+        if value != getattr(info, name) and not callable(value):
+            raise ContractError(
+                f"{type(system).__name__}.{name} is an attribute, but the facts of a System belong in its `info`",
+                f"write `info = SystemInfo({name}=…)` in the class, or rename the attribute if it means something else",
+            )
 
 
 def misspellings(system: object) -> dict[str, str]:
-    """Return the attributes of a system that look like a field of SystemInfo but have no effect, each with that field.
+    """Return the attributes of a system that look like a field of SystemInfo, each with that field.
 
     The attribute `info` is included if it is a dict with a key that looks like a field. Any other `info` is ignored.
     """
-    distinctive_fields = [name for name in _FIELDS if "_" in name or name == "survives"]
     names = (name for name in dir(system) if name not in _FIELDS and not callable(getattr_static(system, name, None)))
     field_by_typo = {
         name: similar[0]
         for name in names
         if not name.startswith("_")
         and (
-            similar := get_close_matches(name.lower(), distinctive_fields, 1, 0.8)
-            or [word for word in distinctive_fields if name.lower().startswith(word[:_STEM_CHARS])]
+            similar := get_close_matches(name.lower(), _DISTINCTIVE_FIELDS, 1, 0.8)
+            or [word for word in _DISTINCTIVE_FIELDS if name.lower().startswith(word[:_STEM_CHARS])]
         )
     }
-    field_by_typo |= _ignored_attributes(system)
 
     info = getattr_static(system, "info", None)
     for key in info if isinstance(info, Mapping) else ():
-        if similar := get_close_matches(str(key).lower(), (*_FIELDS, *ONLY_IN_INFO), 1, 0.8):
+        if similar := get_close_matches(str(key).lower(), _FIELDS, 1, 0.8):
             return field_by_typo | {"info": similar[0]}
     return field_by_typo
-
-
-def _ignored_attributes(system: object) -> dict[str, str]:
-    """Return the attributes that resemble a field which only `info` can set, unless `info` does set that field."""
-    info = info_of(system)
-    unset = [name for name in ONLY_IN_INFO if getattr(info, name) == getattr(SystemInfo(), name)]
-    unset = [name for name in unset if name != "lease"]  # many systems have leases of another kind
-    ignored = {}
-    for name in dir(system):
-        value = getattr_static(system, name, None)
-        is_method = callable(value) or isinstance(value, classmethod)
-        if name.startswith("_") or is_method:
-            continue
-        if similar := get_close_matches(name.lower(), unset, 1, 0.9):
-            ignored[name] = similar[0]
-        elif name in ("without", "extends") and value != getattr(info, name):  # such as one beside an inherited `info`
-            ignored[name] = name
-    return ignored

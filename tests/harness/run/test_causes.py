@@ -7,7 +7,8 @@ import msgspec
 import pytest
 
 from kingslayer import Cause, ClusterError, Summary, SystemInfo, check, judge
-from kingslayer.api.system_info import info_of, misspellings
+from kingslayer.api.errors import ContractError
+from kingslayer.api.system_info import info_of, misspellings, require_facts_in_info
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.cli import main
 from kingslayer.harness.run.observer import Quiet
@@ -81,20 +82,18 @@ def test_a_cause_of_a_later_release_is_read():
 
 
 class Misspelt(Memory):
-    """A system that states one fact as an attribute, and misspells another."""
+    """A system with an attribute that looks like a fact."""
 
-    survives = ("kill",)
     failover_sec = 3
 
 
 def test_a_misspelt_fact_is_not_ignored_in_silence(tmp_path):
-    """In SystemInfo it is an error. As an attribute it gets a warning, and the right ones count."""
+    """In SystemInfo it is an error. As an attribute it gets a warning."""
     with pytest.raises(TypeError, match="failover_sec"):
         SystemInfo(failover_sec=3)
     warnings = []
     session.Session.open(RunConfig(system=f"{__name__}:Misspelt"), Quiet(warnings.append))
     assert [("failover_sec" in each, "failover_s=" in each) for each in warnings] == [(True, True)]
-    assert (info_of(Misspelt).survives, info_of(Misspelt).options) == (("kill",), Memory.info.options)
     assert misspellings(Memory()) == {}
 
 
@@ -115,10 +114,29 @@ def test_a_dict_in_place_of_system_info_is_a_misspelling(info, meant):
 
 
 @pytest.mark.parametrize(
-    ("name", "value"), [("extends", "checks.py"), ("without", ["lock.tokens"]), ("stateless", True), ("exclusive_s", 2)]
+    ("name", "value"), [("extends", "checks.py"), ("survives", ("kill",)), ("options", {"a": ()}), ("failover_s", 2)]
 )
-def test_an_attribute_that_only_system_info_can_set_is_reported(name, value):
+def test_a_fact_outside_of_info_is_refused(name, value):
     """It is not if `info` repeats it, and neither is a method of that name."""
-    assert misspellings(type("Mine", (), {name: value})()) == {name: name}
-    assert not misspellings(type("Mine", (), {name: value, "info": SystemInfo(**{name: value})})())
-    assert not misspellings(type("Mine", (), {name: lambda self: value})())
+    with pytest.raises(ContractError, match=name):
+        require_facts_in_info(type("Mine", (), {name: value})())
+    require_facts_in_info(type("Mine", (), {name: value, "info": SystemInfo(**{name: value})})())
+    require_facts_in_info(type("Mine", (), {name: lambda self: value})())
+
+
+class KeepsOptions(Memory):
+    def __init__(self, version="", options=None):
+        super().__init__(version, options)
+        self.options = {"port": 7000}
+
+
+class SetsFailover(KeepsOptions):
+    def __init__(self, version="", options=None):
+        super().__init__(version, options)
+        self.failover_s = 3
+
+
+def test_an_instance_may_keep_its_options_but_no_fact():
+    session.Session.open(RunConfig(system=f"{__name__}:KeepsOptions"), Quiet(pytest.fail))
+    with pytest.raises(ContractError, match="failover_s"):
+        session.Session.open(RunConfig(system=f"{__name__}:SetsFailover"), Quiet(pytest.fail))

@@ -1,5 +1,6 @@
 """Hunts: what they choose, how they group findings, how they resume, and the tests with which they end."""
 
+import dataclasses
 import json
 import subprocess
 import sys
@@ -200,10 +201,14 @@ def test_the_failpoints_of_a_run_are_in_one_work(work, others):
     assert {(step.kind, step.params["during"]) for step in steps} == wanted
 
 
+def state_facts(monkeypatch, **facts):
+    memory = find_system("memory")
+    monkeypatch.setattr(memory, "info", dataclasses.replace(memory.info, **facts))
+
+
 def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
     """A system that names the faults that it survives gets no others, unless the user asks."""
-    monkeypatch.setattr(find_system("memory"), "failover_s", 30, raising=False)
-    monkeypatch.setattr(find_system("memory"), "survives", ("pause",), raising=False)
+    state_facts(monkeypatch, failover_s=30, survives=("pause",))
     steps = [step for each in chosen(Hunt("memory"), 80) if each.schedule for step in plan_run(each).steps]
     assert {step.kind for step in steps} == {"pause"}
     assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
@@ -212,8 +217,8 @@ def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
 
 @pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
 def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
-    """A wrong attribute is the system's mistake, and no run begins."""
-    monkeypatch.setattr(find_system("memory"), member, value, raising=False)
+    """A wrong fact is the system's mistake, and no run begins."""
+    state_facts(monkeypatch, **{member: value})
     with pytest.raises(ContractError, match=member):
         HuntPlan(Hunt("memory"), ExecutorConfig(1))
 

@@ -9,10 +9,12 @@ from typing import Any
 
 import pytest
 
+from kingslayer import SystemInfo
 from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.api.protocols import Unavailable
 from kingslayer.clusters.backends import choice
 from kingslayer.clusters.backends.choice import BACKENDS, choose_backend, find_backend
+from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.subjects.cluster.registry import find_system, split_system
@@ -116,16 +118,6 @@ def test_the_first_backend_that_works_is_chosen(wording) -> None:
 
 
 @pytest.mark.parametrize("has_programs", [False, True])
-@pytest.mark.parametrize(
-    ("wanted", "listed", "name"),
-    [
-        ("memory", "simulated", "memory"),
-        ("", "memory", "memory"),
-        ("simulated", "memory", "simulated"),
-        ("", "simulated", "simulated"),
-    ],
-)
-def test_the_simulated_backend_has_the_name_that_was_asked_for(wanted, listed, name, has_programs):
-    """The user's name for the backend counts first, and then the name in the system's `backends`."""
-    system = SimpleNamespace(name="theirs", backends=(listed,), has_programs=has_programs)
-    assert choose_backend(wanted, system, "test").name == name
+def test_the_simulated_backend_runs_programs_only_if_the_system_has_some(has_programs):
+    system = SimpleNamespace(name="theirs", backends=("simulated",), info=SystemInfo(has_programs=has_programs))
+    assert isinstance(choose_backend("", system, "test"), SimulatedBackend) == has_programs
