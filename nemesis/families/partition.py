@@ -45,10 +45,9 @@ T = TypeVar("T")
 class PartitionParams(Params, frozen=True):
     """Links between nodes are cut. Clients still reach every node: to cut their links, use [access](#access).
 
-    If the nodes have no peers but share [a store](#services), a partition that leaves `zones` open is played both ways.
-    Random partitions alternate. Your own schedule file is played twice, first with the links to the store, so the run
-    takes twice its time limit. Those links always stay under `--schedule`, and if the description leaves out
-    `service-cut`.
+    If the nodes have no peers but share [a store](#services), a partition in your own file must say `zones`, and random
+    partitions alternate. Without `zones`, the links to the store stay under `--schedule`, and if the description leaves
+    out `service-cut`.
     """
 
     shape: Shape

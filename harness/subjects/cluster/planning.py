@@ -32,7 +32,7 @@ from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_HOLD_S
 from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Round, Timings
 from kingslayer.nemesis.scenarios.walk import Walk
-from kingslayer.nemesis.schedule import language, zones
+from kingslayer.nemesis.schedule import zones
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.units import SECOND_NS, USUAL_FAILOVER_S
@@ -371,9 +371,7 @@ def _with_both_zones(planned: Plan) -> Plan:
     if not zones.open_partitions(planned.schedule):
         return planned
 
-    is_users_file = any(name.endswith(language.SUFFIX) for name in config.nemesis)
-    play = zones.played_twice if is_users_file else zones.played_in_turn
-    schedule = play(planned.schedule, config.time_limit_s)
+    schedule = zones.played_in_turn(planned.schedule, config.time_limit_s)
     if added_s := _last_heal_s(schedule) - _last_heal_s(planned.schedule):
         time_limit_s = round(config.time_limit_s + added_s, 3)
         config = replace(config, time_limit_s=time_limit_s, first_pass_s=config.time_limit_s)

@@ -71,10 +71,13 @@ from kingslayer.harness.subjects.cluster.rider import Host
 from kingslayer.harness.subjects.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.history.op import SCRIPT
+from kingslayer.history.timeline import SERVICE_CUT
 from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import scenario_in
+from kingslayer.nemesis.schedule import language, zones
 from kingslayer.nemesis.schedule.run_plan import check_possible, expand, families_of, impossible, left_out, plan_run
 from kingslayer.options.config import RunConfig, Schedule
+from kingslayer.options.settings_files import read_toml
 from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.primitives.loading import load_primitives
 from kingslayer.primitives.registry import OWN, promise_table
@@ -272,9 +275,19 @@ class Session:
         self._check_plays(config, omitted_faults)
         schedule = plan_run(config, omitted_faults, topology=self.topology)
         self._check_scenario(config, observer)
+        self._check_zones(config)
         check_possible(schedule, config, self.backend, self.system)
         _announce_faults(config, schedule, why_left_out, self.system, observer)
         return schedule
+
+    def _check_zones(self, config: RunConfig) -> None:
+        """Refuse a user's partition of nodes without peers that leaves open what happens to their store."""
+        has_choice = self.topology.stores and not self.topology.has_peers
+        if config.schedule or not has_choice or SERVICE_CUT in unmixed(self.system, info_of(self.system).not_in_all):
+            return
+        for name in config.nemesis:
+            if name.endswith(language.SUFFIX):
+                zones.require_chosen(name, read_toml(Path(name), dict[str, Any]).get("fault", []))
 
     def _check_plays(self, config: RunConfig, omitted_faults: Mapping[str, str]) -> None:
         """Refuse a scenario for nodes over a store if none of its episodes can be planned."""

@@ -148,13 +148,12 @@ def test_no_excuse_hides_the_crash_that_a_case_is_about(tmp_path):
     assert json.loads((tmp_path / "store/latest/verdict.json").read_text())["verdict"] == "invalid"
 
 
-def test_an_open_partition_is_played_both_ways(tmp_path):
+def test_an_open_partition_is_refused(tmp_path):
     partition = PAUSED_LEADER.replace("pause", "partition").replace('target = "leader"', 'shape = "isolate-leader"')
     (tmp_path / "faults.toml").write_text(partition)
-    file = scheduler(tmp_path, "never-steps-down")
-    run = judged(tmp_path, file, *SMALL, "--nodes=3", "--nemesis=faults.toml", limit_s=6, verdicts=["valid", "invalid"])
-    assert [fault.get("acts_as") for fault in run.summary["faults"]] == [None, ["partition", "service-cut"]]
-    assert gives(run.done.stderr, "zones = false", "zones = true")
+    done = kingslayer(tmp_path, "run", scheduler(tmp_path, "none"), *SMALL, "--nodes=3", "--nemesis=faults.toml")
+    assert done.returncode == 2
+    assert gives(done.stderr, "faults.toml", "zones = false", "zones = true")
 
 
 @SOAK

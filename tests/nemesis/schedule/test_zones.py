@@ -1,9 +1,11 @@
-"""A partition that leaves `zones` open is played both ways."""
+"""Drawn partitions alternate in what they do to the store, and those of a user must choose."""
 
 import pytest
 
-from kingslayer.nemesis.schedule.zones import open_partitions, played_in_turn, played_twice
+from kingslayer.api.errors import UsageError
+from kingslayer.nemesis.schedule.zones import open_partitions, played_in_turn, require_chosen
 from kingslayer.options.config import RunConfig, Schedule, Step
+from tests.wording import gives
 
 
 def schedule(*faults):
@@ -22,11 +24,11 @@ def zones(played):
 OPEN = ("partition", {}, 0)
 
 
-def test_a_users_file_is_played_with_the_store_and_then_without_it():
-    played = played_twice(schedule(("kill", {}, 1), ("partition", {}, 1), ("partition", {"zones": True}, 2)), 10)
-    assert zones(played) == [None, False, True, None, True, True]
-    assert [step.start_s for step in played.steps] == [1, 3, 5, 11, 13, 15]
-    assert [(step.fault, step.episode) for step in played.steps] == [(0, 1), (1, 1), (2, 2), (3, 3), (4, 3), (5, 4)]
+def test_a_users_partition_must_choose():
+    require_chosen("faults.toml", [{"kind": "kill"}, {"kind": "partition", "params": {"zones": True}}])
+    with pytest.raises(UsageError) as caught:
+        require_chosen("faults.toml", [{"kind": "kill"}, {"kind": "partition"}])
+    assert gives(str(caught.value), "faults.toml", "number 2", "zones = false", "zones = true")
 
 
 @pytest.mark.parametrize("params", [{"zones": False}, {"zones": True}, {"group": "db"}, {"beside": ["db1"]}])
@@ -50,7 +52,7 @@ def test_the_only_drawn_partition_comes_again():
 
 
 def test_the_replay_line_plans_the_same_two_passes():
-    played = {"system": "mine", "time_limit_s": 24, "first_pass_s": 12, "nemesis": ("faults.toml",)}
+    played = {"system": "mine", "time_limit_s": 24, "first_pass_s": 12, "nemesis": ("partition",)}
     assert RunConfig(**played).given()["time_limit"] == 12
     assert RunConfig(**played, schedule="schedule.json").given()["time_limit"] == 24
     assert RunConfig(**played | {"nemesis": ()}).given()["time_limit"] == 24  # a case has both passes as its faults
