@@ -81,8 +81,8 @@ class Family:
         interval_s: an upper limit on the default of --interval. It applies only if all of a run's families set one.
         spans_ms: the (minimum, maximum) of each duration parameter. Scenarios clamp scaled durations to this range.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
-        new_defaults: returns the defaults that have changed since a release, for a fault with these parameters. They
-            apply only to new runs in real time, which store them. So replays and simulated seeds stay as they were.
+        defaults: returns the parameters that a run fills in for a fault with these ones, and stores. A replay fills in
+            none, so a stored schedule keeps its meaning.
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
         role: restricts the targets to workers or to servers; see roles.py. None for ordinary cluster faults.
         wording: how reports describe its faults.
@@ -108,7 +108,7 @@ class Family:
     interval_s: float = math.inf
     spans_ms: Mapping[str, tuple[float, float]] = field(default_factory=dict, kw_only=True)
     decides: tuple[str, ...] = ()
-    new_defaults: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda params: {}
+    defaults: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda params: {}
     check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
     role: Role | None = None
     wording: Wording = field(default_factory=Wording)

@@ -85,7 +85,7 @@ class Nemesis:
         nodes: what the faults act on, unless they name a role.
         watcher: detects trigger events, such as elections. Without it, faults cannot wait for events.
         roles: the nodes of each role, in a run that has several.
-        uses_new_defaults: whether `Family.new_defaults` apply.
+        fills_defaults: whether `Family.defaults` apply.
         has_leases: whether the nodes elect their leader through a store. A leader may then exit when it loses its
             lease, and is started again.
         leader_wait_s: how long a fault that depends on the leader waits until one is known, before it is left out.
@@ -105,14 +105,14 @@ class Nemesis:
         roles: Mapping[Role, NodeGroup[BasicNode]] = {},
         fallback: Fallback | None = None,
         *,
-        uses_new_defaults: bool = False,
+        fills_defaults: bool = False,
         has_leases: bool = False,
         leader_wait_s: float = 0.0,
     ) -> None:
         self.supervisor: Supervisor | None = None
         self._has_leases = has_leases
         self._leader_wait_s = leader_wait_s
-        self._uses_new_defaults = uses_new_defaults
+        self._fills_defaults = fills_defaults
         self._survivors: set[str] = set()
         self._fallback = fallback
         self.longest_s = 0.0
@@ -258,7 +258,7 @@ class Nemesis:
             raise InternalError(f"fault {number} cannot be injected, because it is already active")
         fault_family = family(value["kind"])
         params = {name: item for name, item in value.items() if name not in ("kind", "effects", "episode")}
-        defaults = self._new_defaults(fault_family, params)
+        defaults = self._defaults(fault_family, params)
         params |= defaults
         await self._restart_late_deaths()
 
@@ -365,11 +365,11 @@ class Nemesis:
     def _no_leader(self) -> Definite:
         return Definite(f"the fault depends on the leader, and no node led within {self._leader_wait_s:g} s")
 
-    def _new_defaults(self, fault_family: Family, params: Mapping[str, Any]) -> dict[str, Any]:
+    def _defaults(self, fault_family: Family, params: Mapping[str, Any]) -> dict[str, Any]:
         """Return the parameters that a new run adds to a fault, and stores for its replay."""
-        if not self._uses_new_defaults:
+        if not self._fills_defaults:
             return {}
-        defaults = dict(fault_family.new_defaults(params))
+        defaults = dict(fault_family.defaults(params))
         if fault_family.name == "partition" and GROUP in params:
             defaults["zones"] = True
         return {name: item for name, item in defaults.items() if name not in params}

@@ -84,7 +84,7 @@ class DiskParams(TargetParams, frozen=True, kw_only=True):
     heal: Literal["live", "restart"] | None = None
     """What happens to a server on a full disk.
 
-    The default is `live`, except in simulated and exact runs, and with `--schedule`.
+    The default is `live`, except with `--schedule`.
 
     - `live`: the disk is freed while the server runs, which finds servers whose memory and disk disagree after a failed
       write. A server that takes part in no write within 4 s plus `failover_s` is restarted. That is no anomaly.
@@ -317,7 +317,7 @@ def _waived_resources(params: Mapping[str, Any]) -> list[str]:
     return ["servers"] if params.get("trouble") == "slow" else []
 
 
-def _new_defaults(params: Mapping[str, Any]) -> dict[str, Any]:
+def _defaults(params: Mapping[str, Any]) -> dict[str, Any]:
     """Return the live heal for a full disk. A restart would hide that a server's memory and disk disagree."""
     return {"heal": "live"} if params.get("trouble") == "full" else {}
 
@@ -330,7 +330,7 @@ FAMILY = Family(
     build=DiskFault,
     effects=(Effect.RESTARTS, Effect.FAILS_DISK, Effect.SLOWS_DISK),
     resources=("servers", "flushes"),
-    new_defaults=_new_defaults,
+    defaults=_defaults,
     waives=_waived_resources,
     spans_ms={"hold_ms": HOLD_MS},
     uses=("disk", "flush_delay"),

@@ -172,12 +172,11 @@ class ClusterSubject(WorkloadSubject):
         )
 
     def _nemesis(self, setting: Setting) -> nemesis.Nemesis:
-        must_repeat = bool(self.config.schedule) or recovery.is_virtual(self.config)
         return nemesis.Nemesis(
             self._cluster,
             setting.watcher,
             fallback=setting.aim,
-            uses_new_defaults=not must_repeat,
+            fills_defaults=not self.config.schedule,
             has_leases=self._cluster.topology.is_orchestrator,
             leader_wait_s=self._leader_wait_s(setting.measured),
         )

@@ -33,8 +33,6 @@ class Stage(IntEnum):
 class Barrier:
     """Lets each run wait until all others have come at least as far. So a run that skips a stage blocks nobody.
 
-    A run that is alone never yields to the event loop here, which keeps the histories of simulated seeds.
-
     Attributes:
         is_cut_short: some run wants no further fault, because it has found the cluster stuck.
     """

@@ -567,8 +567,7 @@ class Pace:
             if not missing:
                 break
             waited_s = self._now_s() - begin_s
-            # A simulated seed keeps its timeout, and so its history, until the bound has passed without a proof.
-            adapts = "op_timeout" in self.config.adapts or (has_looked and recovery.is_virtual(self.config))
+            adapts = "op_timeout" in self.config.adapts or recovery.is_virtual(self.config)
             may_relax = adapts and not self._is_relaxed
             if waited_s >= RELAX_S and self.gates.is_abandoned:
                 # A case leaves the server of its own crash dead, so a single server would never answer.

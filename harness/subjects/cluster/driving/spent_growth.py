@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
 from kingslayer.history.effects import GROW
 from kingslayer.nemesis.families.grow import MIB_MAX
 from kingslayer.nemesis.scenarios import scenario_in
@@ -43,9 +42,7 @@ class SpentGrowth:
 def _may_end(config: RunConfig, episodes_done: int) -> bool:
     """Return whether the run has played each kind of episode of a scenario that is all about growth."""
     scenario = scenario_in(config.nemesis)
-    # A stored schedule or a simulated seed may have its bug in a late episode.
-    must_repeat = config.schedule or is_virtual(config)
-    if scenario is None or must_repeat:
+    if scenario is None or config.schedule:  # a stored schedule may have its bug in a late episode
         return False
     facts = scenario.under(config.options).facts
     return "large" in facts.always.split("+") and episodes_done >= len(facts.conditions)
