@@ -53,7 +53,7 @@ from kingslayer.text.terminal import say
     show_default=True,
     type=click.Path(dir_okay=False, path_type=Path),
     help="File that lists the bugs you already know about. The hunt writes no test for them, and does not fail "
-    "because of them. `kingslayer triage` adds bugs to this file.",
+    "because of them. It also knows the cases that `kingslayer triage` has marked.",
 )
 @options.jobs("as many as free CPU and memory allow")
 @options.SCHEDULER

@@ -99,7 +99,7 @@ def test_only_compat_names_a_release() -> None:
     found = [
         f"{path}:{number}"
         for path in product_files()
-        if not {"compat", "team"} & {*path.parts} and path.name != "release.py"
+        if not {"migrations", "team"} & {*path.parts} and path.name != "release.py"
         for number, line in enumerate((ROOT / path).read_text().splitlines(), 1)
         if RELEASE.search(line)
     ]

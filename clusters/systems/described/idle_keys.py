@@ -15,7 +15,7 @@ _ORDINARY_NAMES: Final = ("name", "version", "server", "client", "status", "memb
 
 
 def idle_keys(description: Description) -> Iterator[str]:
-    """Yield a warning for each key that has no effect. They are not errors, because earlier releases allowed them."""
+    """Yield a warning for each key that has no effect. A stored description with such a key must still open."""
     client = description.client
     server = description.server
     status = description.status

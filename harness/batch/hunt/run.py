@@ -1,6 +1,6 @@
 """A hunt as a batch, whose runs are chosen at random.
 
-A hunt groups its anomalies into bugs, and shrinks one run of each, the most frequent first. A known or published bug
+A hunt groups its anomalies into bugs, and shrinks one run of each, the rarest first. A known or published bug
 gets no case. Shrinking reveals which faults a bug needs. Runs that lacked those faults have another cause, so they form
 a new group.
 

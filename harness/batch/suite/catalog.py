@@ -121,7 +121,7 @@ class Catalog:
 
         Args:
             selection: the test ids and keywords on the command line. A test that the suite leaves out exists if they
-                name it, so the ids of earlier releases keep working.
+                name it.
         """
         if not self.has_scenarios:
             return []
