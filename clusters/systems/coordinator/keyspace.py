@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.api.facets import Committed, Compare, Delete, Entry, Part, Put, Range
-from kingslayer.clusters.systems.coordinator.connection import NodeClient, RefusedError
+from kingslayer.clusters.systems.coordinator.connection import NodeClient
 
 PREFIX: Final = "keyspace/"
 
@@ -32,14 +32,8 @@ class CoordinatorKeyspace(NodeClient):
     async def scan(self, spans: Sequence[tuple[str, str, int]]) -> list[list[Entry]]:
         """Return the first keys of ranges at one revision. Each span has the first key, the end, and the limit."""
         parts = [["range", PREFIX + first, PREFIX + end, limit] for first, end, limit in spans]
-        try:
-            reply = await self._connection.change("POST", "/ranges", parts=parts)
-        except RefusedError as error:
-            if "there is no such request" not in error.error:
-                raise
-            # A node of release 0.1 reads whole ranges, through its log.
-            reply = await self._connection.change("POST", "/commits", parts=[part[:3] for part in parts])
-        return [_entries(rows[:limit]) for rows, (_, _, limit) in zip(reply["seen"], spans, strict=True)]
+        reply = await self._connection.change("POST", "/ranges", parts=parts)
+        return [_entries(rows) for rows in reply["seen"]]
 
     async def _asked(self, part: Part) -> list[Any]:
         """Encode a part for the request. A put with a TTL first gets a lease."""

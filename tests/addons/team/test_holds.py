@@ -5,20 +5,16 @@ from __future__ import annotations
 import asyncio
 import itertools
 from fnmatch import fnmatchcase
-from typing import Any
 
-import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.addons.team.cli.view import status_lines
-from kingslayer.addons.team.holds.holds import HOLDS, HeldError
+from kingslayer.addons.team.holds.holds import HeldError
 from kingslayer.addons.team.holds.patterns import overlap, parts_of
 from kingslayer.addons.team.leases.keeping import LeaseLostError
 from kingslayer.addons.team.service.engines import Facets
-from kingslayer.addons.team.storage.calls import FacetClients
-from kingslayer.addons.team.storage.records import ProjectRecords
 from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import Link, agent, play
@@ -116,22 +112,14 @@ def test_who_is_cut_off_stops_before_another_one_holds_the_file() -> None:
     play(scene)
 
 
-def test_an_agent_of_the_first_release_frees_no_pattern() -> None:
-    """An old agent reads and writes back only one pattern of each hold, which must keep all agents out."""
-
-    class OldHold(msgspec.Struct):
-        pattern: str
-        agent: str
-        since_s: float
+def test_a_hold_of_several_patterns_covers_only_their_files() -> None:
+    """Each pattern keeps other agents out, and the rest of their common folder stays free."""
 
     async def scene(facets: Facets) -> None:
-        holder, other, records = agent(facets), agent(facets), ProjectRecords(FacetClients(facets["register"], ""))
+        holder, other = agent(facets), agent(facets)
         async with holder.hold(["src/auth", "src/db"]):
             async with other.hold("src/ui", wait_s=0):
                 pass
-            (stored,) = (await records.read(HOLDS, dict[str, OldHold])).values()
-            assert overlap(parts_of(stored.pattern), parts_of("src/db/a.py"))
-            await records.update(HOLDS, Any, lambda now: dict.fromkeys(now, msgspec.to_builtins(stored)))
             with pytest.raises(HeldError):
                 async with other.hold("src/db/a.py", wait_s=0):
                     pass

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from kingslayer.addons.team.cli import answers, cli_tasks, main
 from kingslayer.addons.team.cli.task_texts import items, require
 from kingslayer.addons.team.commands.commands import require_task_outside_scripts
-from kingslayer.addons.team.holds.patterns import conflict, cover_of, covers
+from kingslayer.addons.team.holds.patterns import conflict, covers
 from kingslayer.addons.team.service.addresses import parse, without_secret
 from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import agent, play
@@ -58,20 +58,6 @@ def test_braces_have_limits(pattern):
     """Too many choices, and one outside the repository, are refused."""
     with pytest.raises(UsageError):
         conflict(pattern, "a")
-
-
-@pytest.mark.parametrize(
-    ("patterns", "expected"),
-    [
-        (["src/auth/**", "./src/auth/a.py"], "src/auth"),
-        (["src/auth", "docs/auth.md"], "**"),
-        (["src/{a,b}/x", "src/{a,b}/y"], "src"),
-        (["app/[id]/a", "app/[id]/b"], "app"),
-    ],
-)
-def test_one_pattern_covers_several(patterns, expected):
-    """The covering pattern is their common folder, and has neither braces nor brackets."""
-    assert cover_of(patterns) == expected
 
 
 def test_the_text_of_a_task_is_utf_8():

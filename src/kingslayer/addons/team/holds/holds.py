@@ -19,7 +19,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.addons.team.holds.patterns import choices_of, conflict, cover_of
+from kingslayer.addons.team.holds.patterns import choices_of, conflict
 from kingslayer.addons.team.leases.belief import machine
 from kingslayer.addons.team.leases.keeping import LeasedKey, LeaseLostError
 from kingslayer.addons.team.limits import LEASE_S, NAMES_MAX
@@ -41,8 +41,7 @@ class FileHold(msgspec.Struct, frozen=True, omit_defaults=True):
     """Files that an agent holds.
 
     Attributes:
-        pattern: the pattern of their paths. With several patterns it is one that covers them all, because an agent of
-            release 0.1 reads no other one, and drops the others when it writes the record.
+        pattern: the pattern of their paths; the first one, if there are several.
         agent: the agent that holds them.
         since_s: the time of day on its machine, in seconds since 1970.
         several: the patterns, if there is more than one.
@@ -180,10 +179,8 @@ class FileHolds:
         if other := conflict_in(await self.standing()):
             return other
         key = LeasedKey(self._leases, f"team/hold/{secrets.token_hex(8)}", lease_s, self._now_s)
-
-        # Release 0.1 reads only `pattern`, so that must cover all patterns.
-        pattern, several = (patterns[0], ()) if len(patterns) == 1 else (cover_of(patterns), tuple(patterns))
-        new_hold = FileHold(pattern, self._me, time.time(), several, lease_s, self._machine(), pid or os.getpid())
+        several = tuple(patterns) if len(patterns) > 1 else ()
+        new_hold = FileHold(patterns[0], self._me, time.time(), several, lease_s, self._machine(), pid or os.getpid())
 
         def enter(stored: _Holds | None) -> _Holds:
             stored = stored or {}

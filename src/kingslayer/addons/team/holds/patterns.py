@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import lru_cache
-from itertools import takewhile
 from typing import Final
 
 from kingslayer.api.errors import UsageError
@@ -74,13 +73,6 @@ def choices_of(pattern: str) -> frozenset[Parts]:
         f"the braces in the pattern {pattern!r} expand to too many alternatives",
         "hold the whole folder, or use * instead of braces",
     )
-
-
-def cover_of(patterns: Iterable[str]) -> str:
-    """Return one pattern without braces and brackets that has all files of these: their common folder, or `**`."""
-    levels = zip(*(parts for pattern in patterns for parts in choices_of(pattern)), strict=False)
-    common = takewhile(lambda names: len(set(names)) == 1 and "[" not in names[0], levels)
-    return "/".join(names[0] for names in common) or "**"
 
 
 def conflict(one: str, other: str) -> bool:

@@ -107,10 +107,7 @@ class TeamElections:
         while True:
             await asyncio.sleep(POLL_S)
             state = await self.look(name)
-            terms = {term.epoch: term for term in state.terms}
-            if state.agent:  # agents of release 0.1 list no terms
-                terms.setdefault(state.epoch, Term(state.epoch, state.agent, state.since_s or 0.0))
-            for term in (term for term in terms.values() if term.epoch > seen_epoch):
+            for term in (term for term in state.terms if term.epoch > seen_epoch):
                 if open_term:
                     yield LeaderEvent("resigned", open_term.leader, open_term.epoch, term.at_s)
                 is_new_leader = last_term is not None and last_term.leader != term.leader
