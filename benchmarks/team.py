@@ -22,9 +22,9 @@ from kingslayer.addons.team.cli.answers import WATCH_S
 from kingslayer.addons.team.service.engines import node_command
 from kingslayer.addons.team.storage.store import Transaction
 from kingslayer.addons.team.storage.versions import encode, plain
+from kingslayer.addons.team.tasks.board import COUNT
 from kingslayer.addons.team.tasks.card_index import card_key, count_key, index_of
 from kingslayer.addons.team.tasks.cards import Card
-from kingslayer.addons.team.tasks.old_tasks import CHECKED, COUNT
 from kingslayer.clusters.systems.etcd.install import install
 from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import Team, UnreachableError, connect
@@ -76,7 +76,7 @@ async def fill(team: Team, count: int) -> None:
         await store.transact(plan)
     for key, ready in counts.items():
         await store.put(key, {"ready": ready})
-    await store.put(CHECKED, await team._records.update(COUNT, int, lambda _: count))  # noqa: SLF001
+    await team._records.update(COUNT, int, lambda _: count)  # noqa: SLF001
 
 
 async def cost_s(pid: int, work: Awaitable[object]) -> float:

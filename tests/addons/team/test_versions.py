@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 
 from kingslayer.addons.team.service.engines import facets_at
-from kingslayer.addons.team.storage.calls import FacetClients
 from kingslayer.addons.team.storage.versions import NewerRecordError, UnreadableError
-from kingslayer.addons.team.tasks.sure_tasks import VerifiedTasks
-from kingslayer.api.errors import Definite, UsageError
-from kingslayer.api.facets import Task
+from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import agent, play
 
 pytestmark = pytest.mark.slow
@@ -69,61 +64,6 @@ def test_a_task_that_cannot_be_read_stops_no_other(card, facts, caplog, wording)
     play(scene)
     (line,) = caplog.messages
     wording(line, "bad", *facts)
-
-
-async def add_as_before(facets, payload):
-    """Add a task as release 0.1 does, and return its id there."""
-    register = facets["register"][0]()
-    number = (await register.read("team/tasks") or 0) + 1
-    await register.write("team/tasks", number)
-    await register.write(f"team/T-{number}", {"payload": payload})
-    await VerifiedTasks(FacetClients(facets["tasks"], "")).submit(Task(f"T-{number}.1", retries_max=99, timeout_s=15))
-    return f"T-{number}.1"
-
-
-def test_agents_of_two_releases_do_each_task_once():
-    """Looking takes nothing from old agents, no id is given twice, and a task can wait for one of an old agent."""
-
-    async def scene(facets):
-        team, old = agent(facets), facets["tasks"][0]()
-        first = await add_as_before(facets, "old agent's")
-        assert await team.add("after it", after=["T-1"]) == "T-2"
-        await add_as_before(facets, "taken over")
-        await add_as_before(facets, "of a dead agent")
-        assert [task.state for task in await team.tasks()] == ["ready", "waiting", "ready", "ready"]
-        claim = await old.claim("old", [], first)
-        await old.claim("dead", [], "T-4.1")
-        assert [task.payload async for task in team.work()] == ["taken over"]
-        with pytest.raises(Definite):
-            await old.claim("old", [])
-        await old.complete(claim, {"state": "completed", "result": 7})
-        await asyncio.sleep(20)
-        assert [task.payload async for task in team.work()] == ["after it", "of a dead agent"]
-        assert ((found := await team.task("T-1")).agent, found.result) == ("old", 7)
-        claim = await old.claim("old", [], await add_as_before(facets, "cancelled"))
-        await team.cancel("T-5")
-        with pytest.raises(Definite):
-            await old.complete(claim, {"state": "completed"})
-        assert len(await team.prune()) == 5
-        assert await team.tasks() == []
-
-    play(scene)
-
-
-def test_an_old_agent_s_retry_runs_no_task_twice():
-    """No old agent gets a task that was taken over; and a task of another client of the service is left alone."""
-
-    async def scene(facets):
-        team, old, register = agent(facets), facets["tasks"][0](), facets["register"][0]()
-        await add_as_before(facets, "taken over")
-        await old.submit(Task("foreign", capabilities=("build",)))
-        assert [task.payload async for task in team.work(["build"])] == ["taken over"]
-        await old.submit(Task("T-1.2", capabilities=tuple((await register.read("team/T-1")).get("needs", ()))))
-        with pytest.raises(Definite):
-            await old.claim("old", [])
-        assert ((await team.task("T-1")).needs, (await old.status("foreign")).state) == ((), "submitted")
-
-    play(scene)
 
 
 def test_a_backup_moves_a_team(wording):

@@ -38,12 +38,12 @@ from kingslayer.addons.team.storage.calls import FacetClients, UnreachableError
 from kingslayer.addons.team.storage.records import DEFAULT_PROJECT, ProjectRecords
 from kingslayer.addons.team.storage.store import Store, Transaction, projects_in
 from kingslayer.addons.team.storage.values import Value, Values
-from kingslayer.addons.team.tasks.board import NUMBERED, TaskBoard, TaskInfo
+from kingslayer.addons.team.tasks.board import COUNT, NUMBERED, TaskBoard, TaskInfo
 from kingslayer.addons.team.tasks.card_index import CardIndex
 from kingslayer.addons.team.tasks.cards import PAUSE_S, TRIES, Card
 from kingslayer.addons.team.tasks.claiming import Claimer
 from kingslayer.addons.team.tasks.claims import ClaimedTask, ClaimKeys
-from kingslayer.addons.team.tasks.old_tasks import COUNT, OldTasks
+from kingslayer.addons.team.tasks.conversion import convert
 from kingslayer.addons.team.tasks.plans import blocked
 from kingslayer.addons.team.tasks.working import TaskWorker
 from kingslayer.addons.team.threads.background import Background, thread_loop
@@ -110,7 +110,7 @@ class Team:
 
         self._calls = {facet: FacetClients(facets[facet], where, background) for facet in FACETS}
         leases = self._calls["leases"]
-        store = Store(self._calls["keyspace"], project)
+        store = self._store_of(project)
         self._nodes = Nodes(facets.get("health", ()), where, leases.background)
         records = ProjectRecords(self._calls["register"], project)
         self._records = records
@@ -119,23 +119,30 @@ class Team:
 
         self._elections = TeamElections(leases, records, now_s)
         self._leaderships = Leaderships(self._elections, store, leads)
-        old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
-        self._board = TaskBoard(self.me, cards, records, old, self._leaderships.fence)
+        self._board = TaskBoard(self.me, cards, records, self._leaderships.fence)
         self._values = Values(self.me, store, self._leaderships.fence)
         self._roster = Roster(self.me, leases, records, now_s, worktree, is_nested=is_nested)
         self._holds = FileHolds(self.me, leases, records, now_s, self._roster.wanting)
         self._claimer = Claimer(self.me, cards, ClaimKeys(leases, store, now_s))
-        self._worker = TaskWorker(self._claimer, self._board, self._roster, self._leaderships, now_s)
+        self._worker = TaskWorker(self._claimer, self._roster, self._leaderships, now_s)
         self._backups = Backups(project, self._board, cards, records, self._elections, self._values)
+
+    def _store_of(self, project: str) -> Store:
+        """Return the keys of a project. The default project converts its old tasks before the first read."""
+        keyspace = self._calls["keyspace"]
+        if project != DEFAULT_PROJECT:
+            return Store(keyspace, project)
+        records = ProjectRecords(self._calls["register"])
+        cards = CardIndex(Store(keyspace, project), time.time)
+        return Store(keyspace, project, partial(convert, self._calls["tasks"], records, cards))
 
     def _backups_of(self, project: str) -> Backups:
         """Return the Backups of any project of the service, on this agent's connections."""
         if project == self.project:
             return self._backups
         records = ProjectRecords(self._calls["register"], project)
-        cards = CardIndex(Store(self._calls["keyspace"], project), self._cards.time_s)
-        old = OldTasks(self.me, self._calls["tasks"], records, cards) if project == DEFAULT_PROJECT else None
-        board = TaskBoard(self.me, cards, records, old)
+        cards = CardIndex(self._store_of(project), self._cards.time_s)
+        board = TaskBoard(self.me, cards, records)
         elections = TeamElections(self._calls["leases"], records, self._now_s)
         return Backups(project, board, cards, records, elections, Values(self.me, cards.store))
 
@@ -459,7 +466,7 @@ class Team:
     async def projects(self) -> dict[str, Mapping[str, int]]:
         """Return the projects of the service that have data, each with its number of tasks in each state."""
         names = {*await projects_in(self._calls["keyspace"])}
-        default_project = self._backups_of(DEFAULT_PROJECT)  # release 0.1 wrote only records
+        default_project = self._backups_of(DEFAULT_PROJECT)  # it may have records, and no key yet
         if await default_project.records.read(COUNT, int) or await default_project.elections.all():
             names.add(DEFAULT_PROJECT)
         return {name: (await self._backups_of(name).board.busy())[0] for name in sorted(names)}

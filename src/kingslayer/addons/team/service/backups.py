@@ -22,21 +22,21 @@ from kingslayer.addons.team.storage.records import ProjectRecords
 from kingslayer.addons.team.storage.store import REMOVED, Transaction, below
 from kingslayer.addons.team.storage.values import VALUE_BYTES_MAX, Value, Values, require_key
 from kingslayer.addons.team.storage.versions import FORMAT, decode, encode
-from kingslayer.addons.team.tasks.board import EDITS, TaskBoard
+from kingslayer.addons.team.tasks.board import COUNT, EDITS, TaskBoard
 from kingslayer.addons.team.tasks.card_index import CardIndex
 from kingslayer.addons.team.tasks.cards import Card
-from kingslayer.addons.team.tasks.old_tasks import CHECKED, COUNT
 from kingslayer.api.errors import UsageError
+from kingslayer.migrations.team_tasks import without_mirror
 
 _IMPORT: Final = "import"
 """The key with the checksum of a file whose import has begun and not ended."""
 _RESULT_BYTES_MAX: Final = 1_048_000
-"""Release 0.1 took any result that fitted into a request."""
+"""An import takes any stored result that fits into a request, even one that `complete` would refuse."""
 _HINT: Final = "give a complete, unchanged file that `kingslayer team export` wrote"
 
 
 class _Line(msgspec.Struct, frozen=True):
-    """A line has one of `newest`, `task`, `election`, `value` and `lines`. Release 0.2 wrote no `project`."""
+    """A line has one of `newest`, `task`, `election`, `value` and `lines`."""
 
     newest: int | None = None
     project: str = ""
@@ -53,7 +53,7 @@ class ProjectBackup(NamedTuple):
     """One project in a backup.
 
     Attributes:
-        project: its name; "" in a backup of release 0.2.
+        project: its name; "" if the backup does not name it.
         is_of_all: the backup has all projects of its service.
         newest: the number of the last task that was ever added.
         tasks: each after those that it waits for.
@@ -79,7 +79,6 @@ class Backups(NamedTuple):
 
     async def export(self, projects: int = 0) -> bytes:
         """Return a backup. `projects` counts the parts of a backup of all projects."""
-        await self.board.follow_old()
         while True:
             edits = await self.cards.store.get(EDITS)
             newest = await self.records.read(COUNT, int) or 0
@@ -99,7 +98,6 @@ class Backups(NamedTuple):
 
     async def require_empty(self, checksum: str) -> None:
         """Check that the project has no tasks, except those of an interrupted import of the same file."""
-        await self.board.follow_old()
         (open_import,) = await self.cards.store.get(_IMPORT)
         (tasks,) = await self.cards.store.scan(below("task/", 1))
         if tasks and not (open_import and open_import.value == checksum):
@@ -109,8 +107,7 @@ class Backups(NamedTuple):
     async def fill(self, part: ProjectBackup, checksum: str) -> None:
         """Add what a part of a backup has, unless it is there."""
         await self.cards.store.put(_IMPORT, checksum)
-        newest = await self.records.update(COUNT, int, lambda old: max(old or 0, part.newest))
-        await self.cards.store.put(CHECKED, newest)
+        await self.records.update(COUNT, int, lambda old: max(old or 0, part.newest))
         await skip_epochs(self.records)
         for card, line in part.tasks:
             await self._add(card, line)
@@ -126,13 +123,13 @@ class Backups(NamedTuple):
         if card.state == "claimed":
             state = "waiting" if card.after else "ready"
         claim = card.claim and replace(card.claim, token="", key="", until_s=None, has_lapsed=False)
-        new = replace(card, state=state, claim=claim, stopping=(), is_awaited=False, is_mirror=False, writes=())
+        new = replace(card, state=state, claim=claim, stopping=(), is_awaited=False, writes=())
 
         async def plan(transaction: Transaction) -> None:
             if await self.cards.read(transaction, card.id) is None:
                 if line.result is not None:  # together with the payload it could be too large for one request
                     await self.cards.store.put(f"task/{card.id}/result", line.result)
-                await self.cards.create(transaction, new, line.payload, line.task)
+                await self.cards.create(transaction, new, line.payload, without_mirror(line.task))
 
         await self.cards.store.transact(plan)
 

@@ -19,7 +19,7 @@ Facets = Mapping[str, Sequence[Callable[[], Any]]]
 """By the name of a facet, what makes a client of it at each node. Real services also have "health"."""
 
 FACETS: Final = ("register", "leases", "keyspace", "tasks")
-"""The facets that a team needs. "tasks" has the tasks of release 0.1."""
+"""The facets that a team needs. Only tasks/conversion.py reads "tasks"."""
 IN_MEMORY: Final = "memory:"
 REPLY_BYTES_MAX: Final = 1 << 30
 

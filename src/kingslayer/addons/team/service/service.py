@@ -160,7 +160,7 @@ async def _attend(folder: Path, address: ServiceAddress, ready: Callable[[str], 
 
 async def _open(team: Team, folder: Path) -> None:
     """Wait until the service answers. If the folder is a restored copy, skip the epochs that it may have missed."""
-    await team.get("any")
+    await team.get("any")  # the first read also converts old tasks
     if text_in(folder / STAMP) != _identity(folder):
         await team.skip_epochs()
         _stamp(folder)

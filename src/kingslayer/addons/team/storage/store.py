@@ -43,9 +43,13 @@ class Store:
     Args:
         keyspace: calls of the facet. Its clients also have `scan`, which reads ranges with limits.
         project: its name.
+        prepare: is awaited before each read, until it has succeeded once.
     """
 
-    def __init__(self, keyspace: FacetClients, project: str) -> None:
+    def __init__(
+        self, keyspace: FacetClients, project: str, prepare: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
+        self._prepare = prepare
         self._keyspace = keyspace
         self._root = f"{_TEAMS}{project}/"
 
@@ -59,6 +63,10 @@ class Store:
         Raises:
             UnreachableError: there was no answer for some time.
         """
+        if self._prepare:
+            await self._prepare()
+            self._prepare = None
+
         root = self._root
         found = []
         for start in range(0, len(spans), SPANS_MAX):

@@ -18,7 +18,6 @@ from kingslayer.addons.team.storage.records import ProjectRecords
 from kingslayer.addons.team.storage.store import Fence, Transaction, below, no_fence
 from kingslayer.addons.team.tasks.card_index import CardHolders, CardIndex, NoTaskError, StoredCard, card_key
 from kingslayer.addons.team.tasks.cards import TRIES, Card, CardState, Event
-from kingslayer.addons.team.tasks.old_tasks import CHECKED, COUNT, OldTasks
 from kingslayer.addons.team.tasks.plans import reachable
 from kingslayer.api.errors import UsageError
 
@@ -26,6 +25,8 @@ AGENTS_MAX: Final = 100_000
 """As the limit of a range that has a key for each busy agent."""
 NUMBERED: Final = "T-0"
 """The id of a new card whose id is to be made from its number."""
+COUNT: Final = "tasks"
+"""The record with the number of the newest task."""
 EDITS: Final = "edits"
 """The key that changes with each added dependency. So two edits cannot close a cycle together."""
 
@@ -81,18 +82,14 @@ class TaskBoard:
 
     Args:
         me: the name of this agent.
-        old: its tasks of release 0.1, if it can have any.
         fence: for the changes that a leader who was replaced must not make.
     """
 
-    def __init__(
-        self, me: str, cards: CardIndex, records: ProjectRecords, old: OldTasks | None = None, fence: Fence = no_fence
-    ) -> None:
+    def __init__(self, me: str, cards: CardIndex, records: ProjectRecords, fence: Fence = no_fence) -> None:
         self._me = me
         self._cards = cards
         self._store = cards.store
         self._records = records
-        self._old = old
         self._fence = fence
 
     async def add(self, card: Card, payload: Any) -> str:
@@ -109,7 +106,7 @@ class TaskBoard:
         if card.id != NUMBERED and await self._is_added(card, payload):
             return card.id
         for name in card.after:  # each exists before the new task does, so tasks cannot have a dependency cycle
-            await self._known(name)
+            await self._cards.card(name)
         number = await self._records.update(COUNT, int, lambda count: (count or 0) + 1)
         name = f"T-{number}" if card.id == NUMBERED else card.id
         new = replace(card, id=name, number=number, writes=(secrets.token_hex(4),))
@@ -119,9 +116,6 @@ class TaskBoard:
                 return False
             await self._fence(transaction)
             await self._cards.create(transaction, new, payload)
-            # This number is not a task of release 0.1. So advance the mark, if it stands directly before the number.
-            if self._old and [entry.value if entry else 0 for entry in await self._store.get(CHECKED)] == [number - 1]:
-                transaction.writes[CHECKED] = number
             return True
 
         if not await self._store.transact(plan):
@@ -134,17 +128,14 @@ class TaskBoard:
         Raises:
             UsageError: there is none with this id.
         """
-        await self._known(name)
         return (await self._infos([await self._cards.whole(name)]))[0]
 
     async def all(self) -> list[TaskInfo]:
         """Return every task, the oldest first."""
-        await self.follow_old()
         return await self._infos([task async for task in self._cards.all()])
 
     async def busy(self) -> tuple[Counter[str], list[TaskInfo]]:
         """Return how many tasks have each state, and the claimed tasks without their payloads."""
-        await self.follow_old()
         shards, held = await self._store.scan(below("count/"), below("held/", AGENTS_MAX))
         counts = sum(map(Counter, self._cards.readable(shards, dict[str, int])), Counter[str]())
         names = [record.id for record in self._cards.readable(held, CardHolders) if record.claim]
@@ -179,8 +170,7 @@ class TaskBoard:
             {} if payload is None else {f"task/{name}/payload": as_json("a task", payload, PAYLOAD_BYTES_MAX)}
         )
         for other in after:
-            await self._known(other)
-        await self._own(name)
+            await self._cards.card(other)
 
         async def fence(transaction: Transaction) -> None:
             await self._fence(transaction)
@@ -198,27 +188,20 @@ class TaskBoard:
     async def complete(self, name: str, result: Any) -> None:
         """Complete a task without a claim; see Team.complete."""
         result_write = {} if result is None else {f"task/{name}/result": as_json("a result", result, RESULT_BYTES_MAX)}
-        await self._own(name)
         await self._change(name, lambda card, now_s: card.completed_by_hand(self._me, now_s), result_write)
         with suppress(UnreachableError, NoTaskError):  # then the next claim does it
             await self._cards.wake(name)
 
     async def cancel(self, name: str) -> None:
         """End a task without a result; see Team.cancel."""
-        await self._own(name)
         await self._change(name, lambda card, now_s: card.cancelled(self._me, now_s))
 
     async def retry(self, name: str) -> None:
         """Let agents try a task again; see Team.retry."""
-        before = await self._own(name)
-
-        # Taking over a claimed task of release 0.1 has made it ready already.
-        if not (before.is_mirror and before.state == "claimed"):
-            await self._change(name, lambda card, now_s: card.retried(self._me, now_s))
+        await self._change(name, lambda card, now_s: card.retried(self._me, now_s))
 
     async def prune(self, older_than_s: float, states: Collection[str]) -> list[str]:
         """Remove the tasks that ended this long ago in one of these states, and return their ids; see Team.prune."""
-        await self.follow_old()
         tasks = [task async for task in self._cards.all()]
         now_s = self._cards.time_s()
         gone_keys = await self._gone([task.card for task in tasks])
@@ -245,11 +228,6 @@ class TaskBoard:
             if entry.key not in used_affinities:
                 await self._store.remove(entry)
         return removed
-
-    async def follow_old(self, *, take: bool = False) -> None:
-        """Bring the cards of tasks of release 0.1 up to date; see OldTasks.follow."""
-        if self._old:
-            await self._old.follow(take=take)
 
     async def _remove(self, task: StoredCard) -> bool:
         """Remove a task unless it has changed. Return whether it is gone."""
@@ -293,33 +271,10 @@ class TaskBoard:
         gone = await self._gone([await self._cards.card(name)])
 
         def changed(card: Card) -> Card:
-            if card.is_mirror:
-                raise UsageError(
-                    f"the task {name} cannot be changed now: an agent that runs kingslayer 0.1 has just taken it",
-                    "try again",
-                )
             now_s = self._cards.time_s()
             return change(card.at(now_s, gone), now_s)
 
         await self._cards.change(name, changed, other_writes, fence or self._fence)
-
-    async def _known(self, name: str) -> Card:
-        """Return a task's card, or raise NoTaskError. If it is missing or a mirror, read release 0.1's tasks first."""
-        try:
-            if not (card := await self._cards.card(name)).is_mirror:
-                return card
-        except NoTaskError:
-            pass
-        await self.follow_old()
-        return await self._cards.card(name)
-
-    async def _own(self, name: str) -> Card:
-        """Take a task over from release 0.1, if that release manages it. Return its card from before the takeover."""
-        card = await self._known(name)
-        if card.is_mirror and self._old:
-            await self._fence(Transaction(self._store))
-            await self._old.take(card.number)
-        return card
 
     async def _is_added(self, card: Card, payload: Any) -> bool:
         """Return whether this very task exists. Raises UsageError if another one has its id."""

@@ -126,8 +126,6 @@ def index_of(card: Card | None) -> dict[str, Any]:
     if card.state == "claimed" or card.stopping:
         claim = card.claim if card.state == "claimed" else None
         index[f"held/{card.id}"] = CardHolders(card.id, card.lease_s, claim, card.stopping)
-    if card.is_mirror:  # release 0.1 still manages the task, so nobody claims this card
-        return index
     ticket = Ticket.of(card)
     if card.is_free:
         agent_constraints = msgspec.json.encode([sorted(ticket.needs), ticket.preferred, ticket.excluded, ticket.only])

@@ -98,7 +98,6 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         not_before_s: the end of its pause.
         failures, silences, postponements: since it was added or retried. The first two use up tries.
         writes: tokens of the last changes. They tell an agent whether a change of unknown outcome has happened.
-        is_mirror: agents of release 0.1 still manage the task; see old_tasks.py.
     """
 
     id: str
@@ -129,7 +128,6 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
     postponements: int = 0
     events: tuple[Event, ...] = ()
     writes: tuple[str, ...] = ()
-    is_mirror: bool = False
 
     def check(self) -> None:
         """Check the constraints.
@@ -182,7 +180,7 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def is_free(self) -> bool:
         """Whether an agent can claim it now."""
-        return self.state == "ready" and not self.stopping and self.not_before_s is None and not self.is_mirror
+        return self.state == "ready" and not self.stopping and self.not_before_s is None
 
     @property
     def text(self) -> str:
@@ -203,8 +201,6 @@ class Card(msgspec.Struct, frozen=True, omit_defaults=True):
         """
         card = replace(self, stopping=tuple(key for key in self.stopping if key not in gone))
         claim = card.claim
-        if card.is_mirror:  # release 0.1 still manages the task
-            return card
         if card.state == "claimed" and claim and has_lapsed(claim, card.lease_s, now_s, gone):
             card = card.after_silence(claim, now_s)
         if card.not_before_s is not None and card.not_before_s <= now_s:

@@ -13,7 +13,6 @@ from kingslayer.addons.team.leaders.leaderships import Leaderships
 from kingslayer.addons.team.leases.roster import Roster
 from kingslayer.addons.team.limits import require_lease
 from kingslayer.addons.team.storage.calls import LOG, UnreachableError
-from kingslayer.addons.team.tasks.board import TaskBoard
 from kingslayer.addons.team.tasks.card_index import Ticket
 from kingslayer.addons.team.tasks.claiming import Claimer
 from kingslayer.addons.team.tasks.claims import OUTAGE_S, ClaimedTask
@@ -21,8 +20,6 @@ from kingslayer.addons.team.tasks.work_loop import WorkLoop
 
 POLL_S: Final = 1.0
 """How often an idle agent asks for work."""
-OLD_TASKS_S: Final = 5.0
-"""How often it looks for tasks of release 0.1."""
 LEFT_S: Final = 0.05
 
 
@@ -33,15 +30,11 @@ class TaskWorker:
         now_s: the clock; see belief.now_s.
     """
 
-    def __init__(
-        self, claimer: Claimer, board: TaskBoard, roster: Roster, leaderships: Leaderships, now_s: Callable[[], float]
-    ) -> None:
+    def __init__(self, claimer: Claimer, roster: Roster, leaderships: Leaderships, now_s: Callable[[], float]) -> None:
         self._claimer = claimer
-        self._board = board
         self._roster = roster
         self._leaderships = leaderships
         self._now_s = now_s
-        self._old_tasks_read_s = -inf
         self._in_hand: list[ClaimedTask] = []
         self._left: dict[ClaimedTask, BaseException] = {}
         self._settling: set[asyncio.Task[None]] = set()
@@ -86,7 +79,6 @@ class TaskWorker:
         if not name:
             found = await self._next(can, for_s)
             return found if isinstance(found, ClaimedTask) else None
-        self._old_tasks_read_s = -inf  # look for tasks of release 0.1 now
         await self._prepare(can, for_s)
         return self._keep(await self._claimer.named(name, partial(self._abilities, can), for_s))
 
@@ -129,7 +121,7 @@ class TaskWorker:
         return self._keep(found) if isinstance(found, ClaimedTask) else found
 
     async def _prepare(self, can: Sequence[str], for_s: float | None) -> None:
-        """Get ready to claim: join the roster or check `for_s`, end abandoned tasks, and take over old tasks."""
+        """Get ready to claim: join the roster or check `for_s`, and end abandoned tasks."""
         if for_s is None:
             self._roster.appear(can)
         else:
@@ -138,9 +130,6 @@ class TaskWorker:
             task, reason = self._left.popitem()
             await task.settle(reason)
         await self._settled()
-        if self._now_s() - self._old_tasks_read_s >= OLD_TASKS_S:
-            await self._board.follow_old(take=True)
-            self._old_tasks_read_s = self._now_s()
 
     async def _settled(self) -> None:
         if self._settling:
