@@ -22,7 +22,7 @@ FUNCTION = (ast.FunctionDef, ast.AsyncFunctionDef)
 CHECKER_SECTIONS = ("Detects", "Cannot detect", "Cost", "Why it is sound")
 MACHINE_PATH = re.compile(r"(^|[\s\"'`(=:])/(work|farm|root|home)/")
 LATER = re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX)\b")
-RELEASE = re.compile(r"(?<![\w.])0\.[1-9]\d?\.0(?!\.?\d)")
+RELEASE = re.compile(r"(?<![\w.])0\.[1-9]\d?\.0(?!\.?\d)|\b(?i:releases?|kingslayer|team)\s+0\.[1-9]")
 TEXT = {".py", ".md", ".toml", ".html", ".css", ".js", ".ini", ".yml", ""}
 
 
@@ -94,12 +94,12 @@ def test_nothing_of_one_machine_or_of_another_day(pattern: re.Pattern[str]) -> N
     assert found == []
 
 
-def test_only_compat_names_a_release() -> None:
-    """What an older release stored is upgraded when it is read. Only the team reads its old records by itself."""
+def test_only_migrations_name_a_release() -> None:
+    """What an older release stored is upgraded when it is read. So no other code needs to know a release."""
     found = [
         f"{path}:{number}"
         for path in product_files()
-        if not {"migrations", "team"} & {*path.parts} and path.name != "release.py"
+        if "migrations" not in path.parts and path.name != "release.py"
         for number, line in enumerate((ROOT / path).read_text().splitlines(), 1)
         if RELEASE.search(line)
     ]
