@@ -5,6 +5,7 @@ import codecs
 import gzip
 import io
 import lzma
+import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import UsageError
 from kingslayer.options.settings_files import read_json, read_toml
-from kingslayer.text.text_files import read_text, read_utf8
+from kingslayer.text.text_files import read_pieces, read_text, read_utf8
 
 TEXT = 'name = "Zo\u00eb \U0001f600"\nnodes = 3\n'
 SAVED = {
@@ -25,7 +26,6 @@ SAVED = {
     "utf-16-be": codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
     "utf-16-le without a mark": TEXT.encode("utf-16-le"),
     "utf-16-be without a mark": TEXT.encode("utf-16-be"),
-    "utf-32": TEXT.encode("utf-32"),
     "carriage returns": TEXT.replace("\n", "\r").encode(),
     "gzip": gzip.compress(TEXT.encode("utf-16")),
     "bzip2": bz2.compress(TEXT.encode()),
@@ -47,13 +47,15 @@ def test_each_form_gives_the_same_text(tmp_path, form):
         (SAVED["xz"][:20] + b"x" * 40, ["file"]),
         (SAVED["PowerShell"][:-1], ["UTF-16"]),
         (b"a = 1\n# caf\xe9\n", ["2:6", "UTF-8"]),
-        (b"PK\x03\x04", []),
+        (b"PK\x03\x04\x14\0\0\0", ["archive"]),
         (b"a = " + b"[" * 2000 + b"]" * 2000, [100]),
         (b"a" + b".a" * 150 + b" = 1", [100]),
         (b"a = " + b"9" * 5000, ["4,000"]),
         (b"a = 0x" + b"f" * 5000, ["4,000"]),
         (b"a = 1e999", ["a"]),
         ("a = \u201cb\u201d".encode(), ["U+201C"]),
+        (TEXT.encode("utf-32"), ["UTF-8", "UTF-16"]),
+        (b"\x28\xb5\x2f\xfd", ["gzip"]),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
@@ -62,6 +64,21 @@ def test_a_bad_file_is_refused_with_its_reason(tmp_path, data, facts, wording):
     (tmp_path / "file").write_bytes(data)
     with wording.raises(UsageError, *facts):
         read_toml(tmp_path / "file", dict[str, Any])
+
+
+def test_a_log_may_begin_with_a_hole_but_be_no_archive(tmp_path):
+    """logrotate's copytruncate leaves zeros before the first line. A tar archive has them after a name."""
+    (tmp_path / "file").write_bytes(bytes(100) + b"line\n")
+    assert "".join(read_pieces(tmp_path / "file", UsageError)).endswith("line\n")
+    (tmp_path / "file").write_bytes(gzip.compress(tarfile.TarInfo("n1.log").tobuf()))
+    with pytest.raises(UsageError):
+        next(read_pieces(tmp_path / "file", UsageError))
+
+
+@pytest.mark.skipif(not Path("/proc/loadavg").exists(), reason="this machine has no /proc")
+def test_a_file_without_a_size_is_read():
+    """A file in /proc has the size 0, and cannot seek to its end."""
+    assert read_text(Path("/proc/loadavg")).endswith("\n")
 
 
 def test_a_repeated_member_is_refused(tmp_path, wording):
