@@ -27,6 +27,7 @@ from kingslayer.addons.team.tasks.card_index import card_key, count_key, index_o
 from kingslayer.addons.team.tasks.cards import Card
 from kingslayer.clusters.systems.etcd.install import install
 from kingslayer.clusters.systems.etcd.system import Etcd
+from kingslayer.migrations.team_tasks import ALL, CHECKED
 from kingslayer.team import Team, UnreachableError, connect
 
 REAL = True
@@ -77,6 +78,7 @@ async def fill(team: Team, count: int) -> None:
     for key, ready in counts.items():
         await store.put(key, {"ready": ready})
     await team._records.update(COUNT, int, lambda _: count)  # noqa: SLF001
+    await store.put(CHECKED, ALL)  # or the first measured command would look for old tasks
 
 
 async def cost_s(pid: int, work: Awaitable[object]) -> float:
