@@ -322,8 +322,9 @@ def _simulated_config(request: pytest.FixtureRequest, backend: str) -> RunConfig
     """Return the defaults of a test's runs in a session without a cluster. Skip the test unless it simulates."""
     __tracebackhide__ = True
     from kingslayer.clusters.backends.choice import SIMULATED, find_backend
+    from kingslayer.harness.plugin.items import backend_asked_by
 
-    if backend != SIMULATED:
+    if backend_asked_by(request.node, backend) != SIMULATED:
         if backend:
             find_backend(backend)  # a misspelt name must not skip the test
         pytest.skip(NEEDED)

@@ -9,6 +9,8 @@ from typing import Any, Final
 import pytest
 
 from kingslayer.harness.batch.suite.entry import SuiteTest
+from kingslayer.migrations.old_regressions import is_old_regression
+from kingslayer.migrations.records import upgraded_backend
 from kingslayer.workloads import suite
 
 PLANNED: Final[pytest.StashKey[SuiteTest]] = pytest.StashKey()
@@ -39,6 +41,11 @@ def is_case(item: pytest.Item) -> bool:
 def module_docstring(item: pytest.Item) -> str:
     """Return the docstring of a test's module; "" if it has none."""
     return (item.module.__doc__ or "") if isinstance(item, pytest.Function) else ""
+
+
+def backend_asked_by(item: pytest.Item, name: str) -> str:
+    """Return the backend that a test means by a name. A test that `shrink` has written is stored data."""
+    return upgraded_backend(name) if is_old_regression(module_docstring(item)) else name
 
 
 def as_parameters(test: SuiteTest) -> Any:

@@ -8,6 +8,7 @@ import pytest
 
 from kingslayer import HistoryError, UsageError, check
 from kingslayer.migrations.format_version import FORMAT, is_later
+from kingslayer.release import VERSION
 from tests.released.record import SMALL, kingslayer
 from tests.wording import gives
 
@@ -23,6 +24,7 @@ def _copies(tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(RELEASED / "night", tmp_path / "copies"))
     shutil.copytree(RELEASED / "runs/coordinator-valid/1", "run")
     shutil.copy(RELEASED / "faults.toml", "faults.toml")
+    edit(f"{NIGHT}/unfinished.json", "{", f'{{"kingslayer": "{VERSION}", "build": "",')  # so that it resumes
 
 
 def edit(name, old, new):
@@ -96,6 +98,7 @@ def test_unknown_members_survive_triage_and_a_resumed_night(monkeypatch):
     assert kingslayer(f"triage --yes --known known.toml {NIGHT}") == kingslayer(CAMPAIGN) == 0
     for name in ("known.toml", f"{NIGHT}/unfinished.json", f"{NIGHT}/runs.jsonl"):
         assert '"ann"' in Path(name).read_text(), name
+    assert Path("nights/latest-night").samefile(NIGHT)
 
 
 @pytest.mark.parametrize("value", ["0", '"1"', "true", "1.5"])

@@ -2,10 +2,6 @@
 
 import json
 
-import pytest
-
-from kingslayer.harness.plugin import runs
-
 pytest_plugins = ["pytester"]
 
 TEST = """
@@ -20,12 +16,10 @@ def test_mine(run_workload, each_workload, each_scenario, monkeypatch):
 """
 
 
-@pytest.mark.parametrize(("is_virtual", "conditions"), [(False, "yes"), (True, None)])
-def test_only_a_simulated_seed_keeps_its_faults_without_conditions(pytester, monkeypatch, is_virtual, conditions):
-    monkeypatch.setattr(runs, "is_virtual", lambda config: is_virtual)
+def test_a_users_test_gets_the_conditions_of_the_suite(pytester):
     pytester.makepyfile(TEST)
     result = pytester.runpytest("--cluster=3", "--cluster-system=memory", "-k", "test_mine and leader-under-fire-lock")
     result.assert_outcomes(passed=1)
 
     options, rate = json.loads((pytester.path / "options.json").read_text())
-    assert (options.get("conditions"), rate) == (conditions, 77)
+    assert (options.get("conditions"), rate) == ("yes", 77)

@@ -35,13 +35,13 @@ def test_a_time_limit_that_cannot_suffice_is_kept(tmp_path):
     [
         ({}, 0.4, True, 1),
         ({}, 1, False, 0),
-        ({"backend": "simulated"}, 0, False, 1),
+        ({"backend": "simulated"}, 0.4, True, 1),
         ({"schedule": "schedule.json"}, 0, False, 1),
         ({"nemesis": ("disk-recovers",)}, 0, False, 1),
     ],
 )
 def test_a_scenario_of_growth_ends_with_its_room(fields, room_bytes, ends, warnings):
-    """It ends between two episodes. A run that must be repeatable, or that tests more than growth, only warns."""
+    """It ends between two episodes. A replay, or a run that tests more than growth, only warns."""
     one_episode = {"conditions": "follower+large+killed"}
     config = RunConfig(
         **{"system": "etcd", "backend": "netns", "nemesis": ("large-log",), "options": one_episode} | fields

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from kingslayer import SystemInfo
 from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.backends.in_process import MemoryNode
@@ -81,9 +82,10 @@ HARMLESS = [
 ]
 
 
-def alarms(**members) -> Alarms:
-    """Return the alarms of a system with these members."""
-    return Alarms(SimpleNamespace(**members))
+def alarms(log_patterns=None, **facts) -> Alarms:
+    """Return the alarms of a system with these patterns and facts."""
+    patterns = {} if log_patterns is None else {"log_patterns": log_patterns}
+    return Alarms(SimpleNamespace(info=SystemInfo(**facts), **patterns))
 
 
 @pytest.mark.parametrize(("kind", "text"), [(kind, text) for kind, texts in ALARMS.items() for text in texts])
