@@ -18,7 +18,9 @@ CLIENTS: Final[Mapping[str, tuple[str, str]]] = {
     "nats": ("nats", "client of NATS"),
     "redis": ("redis", "client of Redis"),
 }
-"""For each extra with the client of a built-in system: its module, and what needs it."""
+"""For each built-in system whose client is a library: its module, and what needs it."""
+_DEPENDENCIES: Final = {"etcd": "grpcio"}
+"""The clients that come with kingslayer, and so have no extra."""
 
 
 def install_extra(extra: str) -> str:
@@ -29,7 +31,10 @@ def install_extra(extra: str) -> str:
     libraries = []
     with suppress(metadata.PackageNotFoundError):
         parts = (requirement.partition(";") for requirement in metadata.requires("kingslayer") or ())
-        libraries = [name.strip() for name, _, marker in parts if marker.strip() == f'extra == "{extra}"']
+        if extra in _DEPENDENCIES:
+            libraries = [name.strip() for name, _, _ in parts if name.startswith(_DEPENDENCIES[extra])][:1]
+        else:
+            libraries = [name.strip() for name, _, marker in parts if marker.strip() == f'extra == "{extra}"']
     if not libraries:
         return f"in the clone of kingslayer, type: {pip} install '.[{extra}]'"
 
