@@ -40,9 +40,8 @@ def require_chosen(file: str, tables: Sequence[Mapping[str, Any]]) -> None:
             continue
         raise UsageError(
             f"{file}: [[fault]] number {number} is a partition, and does not say whether it also cuts off the store",
-            "add one of these to its `params`, or write a partition for each:\n"
-            "  zones = false  # all nodes keep their links to the store\n"
-            "  zones = true   # the store stands with the best connected side",
+            "write it twice to test both: with `zones = false` in its `params`, all nodes keep their links to the "
+            "store. With `zones = true`, the smaller side loses them, which leads to a takeover",
         )
 
 

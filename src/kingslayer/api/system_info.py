@@ -11,7 +11,7 @@ from inspect import getattr_static
 from random import Random
 from typing import Any, Final
 
-from kingslayer.api.errors import ContractError
+from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
@@ -189,16 +189,33 @@ def info_of(system: object) -> SystemInfo:
 
 
 def require_facts_in_info(system: object) -> None:
-    """Raise ContractError if a system states a fact as an attribute of its own, where nothing reads it."""
+    """Raise UsageError if a System, or its class, states facts as attributes of its own, where nothing reads them."""
     info = info_of(system)
-    of_class = (name for name in _FIELDS if hasattr(type(system), name) and name not in ("lease", "work"))
-    for name in dict.fromkeys((*of_class, *_DISTINCTIVE_FIELDS)):
-        value = getattr(system, name, getattr(info, name))
-        if value != getattr(info, name) and not callable(value):
-            raise ContractError(
-                f"{type(system).__name__}.{name} is an attribute, but the facts of a System belong in its `info`",
-                f"write `info = SystemInfo({name}=…)` in the class, or rename the attribute if it means something else",
-            )
+    system_class = system if isinstance(system, type) else type(system)
+    of_class = (name for name in _FIELDS if hasattr(system_class, name) and name not in ("lease", "work"))
+    values = {name: getattr(system, name, getattr(info, name)) for name in (*of_class, *_DISTINCTIVE_FIELDS)}
+    names = [name for name, value in values.items() if value != getattr(info, name) and not _is_code(value)]
+    if not names:
+        return
+
+    # A new SystemInfo would drop the facts and the promises that the class has in its present one.
+    arguments = ", ".join(f"{name}=…" for name in names)
+    owner = next((base for base in system_class.__mro__ if isinstance(vars(base).get("info"), SystemInfo)), None)
+    if owner is None:
+        step = f"write `info = SystemInfo({arguments})` in the class"
+    elif owner is system_class:
+        step = f"add `{arguments}` to its SystemInfo"
+    else:
+        step = f"write `info = dataclasses.replace({owner.__name__}.info, {arguments})` in the class"
+    raise UsageError(
+        f"the facts of a System belong in its `info`, but {system_class.__name__} has attributes: {', '.join(names)}",
+        f"{step}, and remove those attributes. Rename one that means something else",
+    )
+
+
+def _is_code(value: object) -> bool:
+    """Return whether an attribute is a method, or a property whose value only an instance has."""
+    return callable(value) or isinstance(value, property)
 
 
 def misspellings(system: object) -> dict[str, str]:

@@ -2,12 +2,13 @@
 
 import json
 import sys
+from types import MappingProxyType
 
 import msgspec
 import pytest
 
 from kingslayer import Cause, ClusterError, Summary, SystemInfo, check, judge
-from kingslayer.api.errors import ContractError
+from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import info_of, misspellings, require_facts_in_info
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.cli import main
@@ -16,6 +17,7 @@ from kingslayer.harness.subjects.cluster import session
 from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.options.config import RunConfig
 from tests.harness.run.test_judge import INVALID, UNKNOWN, VALID, Crashes, history
+from tests.wording import gives
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,7 @@ def test_a_dict_in_place_of_system_info_is_a_misspelling(info, meant):
 )
 def test_a_fact_outside_of_info_is_refused(name, value):
     """It is not if `info` repeats it, and neither is a method of that name."""
-    with pytest.raises(ContractError, match=name):
+    with pytest.raises(UsageError, match=name):
         require_facts_in_info(type("Mine", (), {name: value})())
     require_facts_in_info(type("Mine", (), {name: value, "info": SystemInfo(**{name: value})})())
     require_facts_in_info(type("Mine", (), {name: lambda self: value})())
@@ -136,7 +138,18 @@ class SetsFailover(KeepsOptions):
         self.failover_s = 3
 
 
+class HasOptions(Memory):
+    options = MappingProxyType({"mode": ("a", "b")})
+    failover_s = 3
+
+
+def test_the_refusal_comes_before_that_of_an_option_and_keeps_the_inherited_facts():
+    with pytest.raises(UsageError) as caught:
+        session.Session.open(RunConfig(system=f"{__name__}:HasOptions", options={"mode": "a"}), Quiet(pytest.fail))
+    assert gives(caught.value.hint, "replace(Memory.info,", "options=", "failover_s=")
+
+
 def test_an_instance_may_keep_its_options_but_no_fact():
     session.Session.open(RunConfig(system=f"{__name__}:KeepsOptions"), Quiet(pytest.fail))
-    with pytest.raises(ContractError, match="failover_s"):
+    with pytest.raises(UsageError, match="failover_s"):
         session.Session.open(RunConfig(system=f"{__name__}:SetsFailover"), Quiet(pytest.fail))
