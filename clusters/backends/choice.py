@@ -89,6 +89,9 @@ def choose_backend(wanted: str, system: System, run_id: str, hosts: str = "") ->
     """
     if hosts and wanted not in ("", SSH):
         raise UsageError(f"the backend {wanted} cannot be used with --hosts", "leave out --hosts, or use --backend ssh")
+    if unknown := [name for name in system.backends if name not in BACKENDS]:
+        hint = f"choose among {', '.join(BACKENDS)}"
+        raise UsageError(f"the `backends` of {system.name} have the unknown name {unknown[0]!r}", hint)
     wanted = SSH if hosts else wanted
     names: Sequence[str] = (wanted,) if wanted else [name for name in system.backends if name != SSH]
     reasons = []

@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, describe
-from kingslayer.api.system_info import info_of
+from kingslayer.api.system_info import info_of, require_facts_in_info
 from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.signals.hooks import hook, is_users
@@ -113,6 +113,8 @@ def _class_named(name: str) -> Any:
     except (Exception, SystemExit) as error:  # the user's module may raise anything
         message = f"cannot import the system {name!r}: {describe(error)}"
         raise UsageError(message, "give module:Class; the module must be importable from the current folder") from error
+    if isinstance(found, type):
+        require_facts_in_info(found)
     if not callable(found) and isinstance(found, MakesSystem):
         OF_WORKERS[name] = found.__kingslayer_system__(sys.modules[name.partition(":")[0]])
     return OF_WORKERS.get(name, found)

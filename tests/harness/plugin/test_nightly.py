@@ -460,8 +460,9 @@ def test_a_hidden_file_ends_the_session_before_its_first_test(pytester, tmp_path
     assert "[options] without" in result.stderr.str()
 
 
-def test_a_session_prints_the_warning_about_an_ignored_attribute(pytester):
+def test_a_session_refuses_a_fact_outside_of_the_info(pytester):
     memory = "from kingslayer.clusters.systems.memory.system import Memory"
     pytester.makepyfile(mine=f'{memory}\nclass Mine(Memory):\n    extends = "checks.py"')
     result = pytester.runpytest_subprocess("--cluster=1", "--cluster-system=mine:Mine", "--collect-only")
-    assert "Mine.extends" in result.stderr.str()
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    assert "Mine has attributes: extends" in result.stderr.str()

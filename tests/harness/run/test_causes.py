@@ -143,9 +143,9 @@ class HasOptions(Memory):
     failover_s = 3
 
 
-def test_the_hint_of_the_refusal_keeps_the_inherited_facts():
+def test_the_refusal_comes_before_that_of_an_option_and_keeps_the_inherited_facts():
     with pytest.raises(UsageError) as caught:
-        session.Session.open(RunConfig(system=f"{__name__}:HasOptions"), Quiet(pytest.fail))
+        session.Session.open(RunConfig(system=f"{__name__}:HasOptions", options={"mode": "a"}), Quiet(pytest.fail))
     assert gives(caught.value.hint, "replace(Memory.info,", "options=", "failover_s=")
 
 

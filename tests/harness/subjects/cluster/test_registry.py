@@ -117,6 +117,12 @@ def test_the_first_backend_that_works_is_chosen(wording) -> None:
     assert caught.value.hint == "start it"
 
 
+def test_an_unknown_name_among_the_backends_of_a_system_is_an_error():
+    with pytest.raises(UsageError, match="'memory'") as caught:
+        choose_backend("simulated", SimpleNamespace(name="theirs", backends=("memory",)), "test")
+    assert "simulated" in caught.value.hint
+
+
 @pytest.mark.parametrize("has_programs", [False, True])
 def test_the_simulated_backend_runs_programs_only_if_the_system_has_some(has_programs):
     system = SimpleNamespace(name="theirs", backends=("simulated",), info=SystemInfo(has_programs=has_programs))
