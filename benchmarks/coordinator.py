@@ -19,8 +19,8 @@ from pathlib import Path
 
 from benchmarks.run import KEYS, SECONDS, Silent, in_own_process, rate, show
 from kingslayer.generator import Generator, calls
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
 
@@ -50,7 +50,7 @@ async def leaders(cluster: Cluster, without: str = "") -> set[str]:
     return found
 
 
-async def measure(session: Session, nodes: int, seconds: float) -> dict[str, float]:
+async def measure(session: Testbed, nodes: int, seconds: float) -> dict[str, float]:
     """Return the figures of one cluster."""
     cluster = Cluster(session.backend, session.system, [f"n{number}" for number in range(1, nodes + 1)])
     begin = time.monotonic()
@@ -74,7 +74,7 @@ async def measure(session: Session, nodes: int, seconds: float) -> dict[str, flo
 
 def measure_one(system: str, nodes: int, seconds: float) -> dict[str, float]:
     """Return the figures of one new cluster."""
-    session = Session.open(RunConfig(system=system, backend="netns", nodes=nodes, seed=1), Silent())
+    session = Testbed.open(RunConfig(system=system, backend="netns", nodes=nodes, seed=1), Silent())
     return asyncio.run(measure(session, nodes, seconds))
 
 

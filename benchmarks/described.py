@@ -15,9 +15,9 @@ from collections import defaultdict
 from pathlib import Path
 
 from benchmarks.run import Silent, half_puts, in_own_process, rate, show
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.registry import make_system
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.registry import make_system
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.options.config import RunConfig
 
 REAL = True
@@ -29,7 +29,7 @@ PYTHON = "Python facet"
 def measure(files: dict[str, Path], nodes: int, rounds: int, seconds: float) -> dict[str, list[float]]:
     """Return the rates of each kind of client. The backend netns changes the process that calls this."""
     config = RunConfig(system="coordinator", backend="netns", nodes=nodes, seed=1)
-    session = Session.open(config, Silent())
+    session = Testbed.open(config, Silent())
     systems = {PYTHON: session.system} | {name: make_system(str(file), "", {}) for name, file in files.items()}
 
     async def turns(folder: Path) -> dict[str, list[float]]:

@@ -19,7 +19,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from kingslayer.harness.exact.machine import GuestTraits
+from kingslayer.harness.sandboxes.exact.machine import GuestTraits
 
 TINY = {"seconds": 2, "rounds": 1}
 REAL = True

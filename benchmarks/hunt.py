@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from subprocess import run
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 
 REAL = True
 TINY = {"system": "coordinator", "minutes": 0.01, "options": "--time-limit 3 --nodes 1 --nemesis kill"}

@@ -24,9 +24,9 @@ from typing import Any, Final, TypeVar
 
 from benchmarks.run import Silent
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.evidence.recovery import silent_nodes
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.nemesis import FAMILIES, Family, family, parts_for
 from kingslayer.nemesis.targets import aim
 from kingslayer.options.config import RunConfig
@@ -120,7 +120,7 @@ async def keep_writing(cluster: Cluster, done: asyncio.Event) -> None:
             await asyncio.sleep(WRITE_S)
 
 
-async def measure(session: Session, config: RunConfig, faults: str, rounds: int) -> None:
+async def measure(session: Testbed, config: RunConfig, faults: str, rounds: int) -> None:
     """Print one JSON line for every kind of fault that is possible on this system and backend."""
     possible = [
         name
@@ -152,7 +152,7 @@ def measure_in_this_process(where: str, nodes: int, faults: str, rounds: int) ->
     """Measure one system and backend. The backend netns changes the process, so it can measure no other one."""
     system, _, backend = where.partition(":")
     config = RunConfig(system=system, backend=backend, nodes=nodes)
-    session = Session.open(config, Silent())
+    session = Testbed.open(config, Silent())
     asyncio.run(measure(session, session.fill(config), faults, rounds))
 
 

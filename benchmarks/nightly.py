@@ -13,10 +13,10 @@ from collections import Counter
 from contextlib import chdir
 from pathlib import Path
 
-from kingslayer.harness.batch.journal import RUNS
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
-from kingslayer.harness.findings.cases import mark_known, read_case
+from kingslayer.harness.bugs.cases import mark_known, read_case
+from kingslayer.harness.session.journal import RUNS
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import Overview
 from tests.addons.dask.dask_fleet import loopback
 
 LONG = True

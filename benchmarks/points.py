@@ -23,9 +23,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.clusters.agent.processes import descendants, parents
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
 
 REAL: Final = True
@@ -70,7 +70,7 @@ async def trace(cluster: Cluster) -> None:
         await asyncio.sleep(TRACED_S)
 
 
-async def cost_us(session: Session, config: RunConfig, parts: list[str], operations: int) -> tuple[float, float]:
+async def cost_us(session: Testbed, config: RunConfig, parts: list[str], operations: int) -> tuple[float, float]:
     """Return the CPU time of one operation, in the servers and in the agents."""
     async with session.cluster(config, asyncio.Event(), parts) as cluster:
         await cluster.boot()
@@ -89,7 +89,7 @@ async def cost_us(session: Session, config: RunConfig, parts: list[str], operati
 def main(nodes: int = 3, rounds: int = 3, operations: int = 4500) -> None:
     """Print the figures. Entering the namespace cuts this process off from the network."""
     config = RunConfig(system="etcd", backend="netns", nodes=nodes)
-    session = Session.open(config, Quiet())
+    session = Testbed.open(config, Quiet())
     found: dict[str, list[tuple[float, float]]] = {name: [] for name in PARTS}
     for _, (name, parts) in itertools.product(range(rounds), PARTS.items()):
         found[name].append(asyncio.run(cost_us(session, config, parts, operations)))

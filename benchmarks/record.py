@@ -21,9 +21,9 @@ from kingslayer.api.protocols import Client
 from kingslayer.clusters.systems.memory import MemoryBackend
 from kingslayer.clusters.systems.noop import Noop
 from kingslayer.generator import time_limit
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.subjects.cluster.cluster import Cluster
 from kingslayer.workloads.data.register import RegisterWorkload
 
 TINY = {"rounds": 1, "limit_s": 0.1}

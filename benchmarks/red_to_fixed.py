@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.suite import project_in
-from kingslayer.harness.findings.cases import FOLDER, case_files, read_case
+from kingslayer.harness.bugs.cases import FOLDER, case_files, read_case
 
 REAL = True
 TINY = {"options": ["-k", "restart"]}

@@ -22,10 +22,10 @@ from random import Random
 from typing import Any
 
 from kingslayer.generator import Generator, calls, mix, time_limit
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.history.op import Call
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.data.register import RegisterClient
@@ -82,7 +82,7 @@ async def rate(cluster: Cluster, folder: Path, operations: Generator, seconds: f
     return (recorder.clients["ok"] - before) / took_s
 
 
-async def measure(session: Session, config: RunConfig, folder: Path, rounds: int, seconds: float) -> None:
+async def measure(session: Testbed, config: RunConfig, folder: Path, rounds: int, seconds: float) -> None:
     """Print the figures of one backend."""
     ups = []
     boots = []
@@ -118,7 +118,7 @@ def show(what: str, values: Sequence[float], unit: str) -> None:
 def measure_backend(backend: str, nodes: int, rounds: int, seconds: float) -> None:
     """Print the figures of one backend."""
     config = RunConfig(system="etcd", backend=backend, nodes=nodes, seed=1)
-    session = Session.open(config, Silent())
+    session = Testbed.open(config, Silent())
     print(session.backend.describe())
     with tempfile.TemporaryDirectory() as folder:
         asyncio.run(measure(session, config, Path(folder), rounds, seconds))

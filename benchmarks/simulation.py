@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from subprocess import run
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 
 TINY = {"processes": 1, "seeds": 1, "load": "--time-limit 2 --interval 0.5 --rate 50"}
 SEEDS = 3

@@ -21,7 +21,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from kingslayer.harness.batch.headroom import look
+from kingslayer.harness.session.pool.headroom import look
 
 REAL = True
 TINY = {

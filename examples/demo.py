@@ -14,10 +14,10 @@ from rich.console import Console
 from rich.table import Column, Table
 
 from kingslayer import HarnessError, RunConfig
-from kingslayer.harness.batch.sessions.formats import page_of
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import LATEST, read_record
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.cluster.testbeds import Testbed
+from kingslayer.harness.session.record import LATEST, read_record
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.views.terminal import page_of
 
 TESTS = [
     f"kingslayer.workloads.suite::test_scenario[leader-under-fire-{workload}]"
@@ -58,7 +58,7 @@ def print_grid(folder):
 
 def main():
     try:
-        etcd = Session.find(RunConfig(system="etcd")).system
+        etcd = Testbed.find(RunConfig(system="etcd")).system
     except HarnessError as error:
         print("This machine cannot start real nodes yet, so the demo simulates kingslayer's own Raft service.\n")
         code = run("coordinator", "--cluster-backend=simulated")

@@ -18,7 +18,7 @@ from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.distributions import install_command
 from kingslayer.clusters.packages.debian import find_mirror
 from kingslayer.clusters.packages.sources import MIRROR, conda_client
-from kingslayer.harness.exact import images, tools
+from kingslayer.harness.sandboxes.exact import images, tools
 from kingslayer.platforms import IS_LINUX, IS_POSIX
 from kingslayer.platforms.needs import GET_LINUX
 from kingslayer.text.extras import CLIENTS, install_extra
@@ -139,7 +139,7 @@ def _in_engine() -> str:
     """Return how real clusters run if the harness must go into the Docker engine; else ""."""
     if not engine_runs.is_apart():
         return ""
-    from kingslayer.harness.places.engine.sandbox import EngineSandbox
+    from kingslayer.harness.sandboxes.engine.sandbox import EngineSandbox
 
     return EngineSandbox().describe()
 

@@ -14,9 +14,9 @@ import msgspec
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers import MODEL_NAMES
 from kingslayer.harness.run.judge import judge
+from kingslayer.harness.run.signals.deadline import limited
 from kingslayer.harness.run.store import HISTORY, REPORT, VERDICT, RunFolder
-from kingslayer.harness.signals.deadline import limited
-from kingslayer.harness.subjects.criteria import criteria_of
+from kingslayer.harness.subjects import criteria_of
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.verdict import Summary
 from kingslayer.text import progress
@@ -77,7 +77,7 @@ def _own_checkers(record: RunRecord | None) -> Sequence[Checker]:
     if record is None:
         raise no_model()
     if record.config.workload_file():
-        from kingslayer.harness.findings.named_code import load_workload_of  # it imports all of a cluster run
+        from kingslayer.harness.bugs.named_code import load_workload_of  # it imports all of a cluster run
 
         load_workload_of(record.config)
     return criteria_of(record).checkers()
@@ -118,7 +118,7 @@ def report_text(path: Path, warn: Callable[[str], None]) -> str:
     if summary is None:
         warn(f"the run has no {VERDICT}, so its history is checked now")
         summary, history = check_run(path, warn)
-    from kingslayer.harness.findings.tickets import published_tickets  # a check must not wait for these imports
+    from kingslayer.harness.bugs.tickets import published_tickets  # a check must not wait for these imports
     from kingslayer.reports.html import render
 
     has_moved = summary.store and Path(summary.store).resolve() != path.resolve()  # for example, as a CI artifact

@@ -14,7 +14,7 @@ from kingslayer import HarnessError
 from kingslayer.clusters.backends.docker import DockerBackend
 from kingslayer.clusters.packages import images
 from kingslayer.clusters.packages.sources import SourceError
-from kingslayer.harness.subjects.cluster.registry import make_system, split_system
+from kingslayer.harness.cluster.registry import make_system, split_system
 from tests.addons.ssh import ssh_hosts
 from tests.support.real import probe_image, web_containers
 from tests.versions import KEPT

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import Found, RegressionCase, write_case
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import Found, RegressionCase, write_case
 
 DOUBLE_GRANT = Bug(promises=("lock.exclusion",), kinds=("double grant",))
 SURE = Found(hits=10, tries=10, shrunk=True)

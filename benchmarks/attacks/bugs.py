@@ -32,7 +32,7 @@ from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.clusters.systems.memory.bugs.transactions import TRANSACTION_BUGS
 from kingslayer.clusters.systems.memory.bugs.watch import WATCH_BUGS
 from kingslayer.harness.cli import run as cli
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from tests.harness import virtual_runs
 from tests.harness.silent import Silent
 
@@ -205,7 +205,7 @@ def run_simulated(words: Sequence[str], folder: str) -> Sequence[str]:
     """Do the same in this process, with simulated programs."""
     flags = cli.run.make_context("run", list(words)).params
     try:
-        summary = session.run(cli.config(flags["system"], flags), Path(folder), Silent(), has_report=False).summary
+        summary = testbeds.run(cli.config(flags["system"], flags), Path(folder), Silent(), has_report=False).summary
     except ContractError:  # the bug looks like a mistake in the facet, so this run proves nothing
         return ()
     return sorted({anomaly.kind for anomaly in summary.anomalies})

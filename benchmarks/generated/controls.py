@@ -20,11 +20,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from kingslayer.harness.batch.suite.catalog import Catalog
-from kingslayer.harness.batch.suite.defaults import RunDefaults
-from kingslayer.harness.batch.suite.plan import SuiteOptions, plan_suite
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.session.suite.catalog import Catalog
+from kingslayer.harness.session.suite.defaults import RunDefaults
+from kingslayer.harness.session.suite.plan import SuiteOptions, plan_suite
 from kingslayer.promises import situations, store_situations
 from kingslayer.promises.situation import Situation
 from tests.source import ROOT
@@ -128,7 +128,7 @@ def planned(control, seed):
     config = configure(
         control.system, {"backend": control.backend, "nodes": control.nodes, "seed": seed, "options": options}
     )
-    testbed = session.Session.find(config)
+    testbed = testbeds.Testbed.find(config)
     config = testbed.fill(config)
     suite = SuiteOptions(RunDefaults(config), has_own_state=not testbed.topology.is_stateless)
     plan = plan_suite(Catalog(testbed, config), suite)
@@ -139,7 +139,7 @@ def planned(control, seed):
 
 
 def _summary(control, seed, store):
-    return session.run(planned(control, seed), store, has_report=False).summary
+    return testbeds.run(planned(control, seed), store, has_report=False).summary
 
 
 def play(control, seed, store):

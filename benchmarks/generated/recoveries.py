@@ -14,8 +14,8 @@ from collections import Counter
 from pathlib import Path
 from random import Random
 
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from tests.support.generated.cases import CORE, FULLEST, OTHERS, case
 from tests.support.generated.servers import WORKLOADS
 
@@ -130,7 +130,7 @@ def config(name, server, seed=1):
 
 def run(name, server, seed=1):
     with tempfile.TemporaryDirectory() as folder:
-        return session.run(config(name, server, seed), Path(folder), has_report=False).summary
+        return testbeds.run(config(name, server, seed), Path(folder), has_report=False).summary
 
 
 def main(which="tuning", seed="1", pattern=""):

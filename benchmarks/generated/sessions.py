@@ -18,7 +18,7 @@ import kingslayer.reports.html  # noqa: F401
 import tests.support.generated.builds  # noqa: F401
 from kingslayer import RunConfig
 from kingslayer.harness.cli.main import run_command
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 
 CPU_S_MAX = 15
 """Some planted bugs together make the server loop for ever."""
@@ -39,7 +39,7 @@ def execute(folder, words):
 
 with tempfile.TemporaryDirectory() as store:  # a first run loads the checkers, and compiles the report's templates
     for workload in ("lock", "task-claim"):
-        session.run(RunConfig(system="memory", workload=workload, time_limit_s=1, rate=50), Path(store))
+        testbeds.run(RunConfig(system="memory", workload=workload, time_limit_s=1, rate=50), Path(store))
 gc.freeze()
 
 for line in sys.stdin:

@@ -16,10 +16,10 @@ from random import Random
 import msgspec
 
 from benchmarks.generated import recoveries
-from kingslayer.harness.batch.shrink.run import shrink
-from kingslayer.harness.findings.cases import read_case
-from kingslayer.harness.replays.repeating import until_decided
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.bugs.cases import read_case
+from kingslayer.harness.bugs.replay.repeating import until_decided
+from kingslayer.harness.bugs.shrink.run import shrink
+from kingslayer.harness.cluster import testbeds
 from tests.support.generated.builds import FILE
 from tests.support.generated.recovering import Recovering
 
@@ -46,7 +46,7 @@ def answers(name, server, slower, seed=1):
 
     with tempfile.TemporaryDirectory() as folder, chdir(folder):
         FILE.write_text(json.dumps(server))
-        run = session.run(config, Path(folder, "store"), has_report=False)
+        run = testbeds.run(config, Path(folder, "store"), has_report=False)
         if not run.summary.anomalies:
             return None
         shrunk = shrink(run.folder.path, Path("regressions"), len, kind="", minutes=0.5, jobs=1)

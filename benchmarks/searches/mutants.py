@@ -47,7 +47,7 @@ OR_EQUAL: Final = (libcst.LessThan, libcst.LessThanEqual, libcst.GreaterThan, li
 REAL_NODES: Final = "src/kingslayer/clusters/agent"
 """Functions here that no unit test calls change the machine. The integration tests call them on real nodes."""
 
-NEEDS_NO_PYTEST: Final = "tests/harness/batch/suite/test_suite_plan.py::test_planning_needs_no_pytest"
+NEEDS_NO_PYTEST: Final = "tests/harness/session/suite/test_suite_plan.py::test_planning_needs_no_pytest"
 """It starts another Python, which mutmut cannot follow."""
 
 
@@ -128,15 +128,15 @@ PARTS: Final = {
     ),
     "plan": Part(
         sources=[
-            "harness/batch/suite/planned_run.py",
-            "harness/batch/suite/sharing.py",
+            "harness/session/suite/planned_run.py",
+            "harness/session/suite/sharing.py",
             "nemesis/scenarios/drawn.py",
             "promises/situations.py",
         ],
         tests=[
             "checkers/evidence/test_reached_situations.py",
-            "harness/batch/suite/test_sharing.py",
-            "harness/batch/suite/test_suite_plan.py",
+            "harness/session/suite/test_sharing.py",
+            "harness/session/suite/test_suite_plan.py",
             "nemesis/scenarios/test_drawn_conditions.py",
         ],
         pytest_options=["-m", "not hypothesis", "--deselect", NEEDS_NO_PYTEST],

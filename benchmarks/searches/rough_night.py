@@ -12,7 +12,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 from tests.addons.dask.dask_fleet import Loopback, loopback, other_kingslayer
 
 SYSTEM = """

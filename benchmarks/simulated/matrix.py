@@ -27,12 +27,12 @@ from kingslayer.api.errors import ContractError
 from kingslayer.api.nodes import ServerEnd
 from kingslayer.clusters.systems.memory.machine import MemoryMachine
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.batch.suite.planned_run import RATE
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.session.suite.planned_run import RATE
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import ADAPTABLE, RunConfig
+from tests.harness.cluster.driving.test_progress import fault
 from tests.harness.plain_services import FORMS, Plain
-from tests.harness.subjects.cluster.driving.test_progress import fault
 from tests.support.simulated.heavy import Weight, adapting
 
 VALID_SHARE = 0.95
@@ -297,7 +297,7 @@ def run(draw, folder):
     global Drawn
     Drawn = type("Drawn", (Circumstances, Plain if draw.server in FORMS else Memory), {"draw": draw, **lacking})
     with adapting() if draw.weight else nullcontext():
-        summary = session.run(config, folder / "store", has_report=False).summary
+        summary = testbeds.run(config, folder / "store", has_report=False).summary
     system = Circumstances.last
     return summary, getattr(system, "has_aborted", False) if draw.bug == "aborts" else system.has_taken_effect
 

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 
 from kingslayer import workloads
 from kingslayer.clusters.systems.coordinator.system import Coordinator
-from kingslayer.harness.batch.search import simulate
+from kingslayer.harness.session.search import simulate
 from kingslayer.options.config import RunConfig
 
 WORKLOADS = workloads.fitting(Coordinator().facets)

@@ -24,7 +24,7 @@ from random import Random
 from benchmarks.attacks.suite import JOBS, first_find
 from benchmarks.yardstick.mutation import HARMLESS, mutants
 from kingslayer import RunConfig
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 
 MODULES = (
     *("raft.core", "raft.log", "raft.reads", "raft.replication", "raft.stored", "raft.votes"),
@@ -58,7 +58,7 @@ def passes_without_faults(name):
     _limit_time(RUN_S)
     with tempfile.TemporaryDirectory() as folder:
         try:
-            return session.run(config, Path(folder), has_report=False).summary.verdict == "valid"
+            return testbeds.run(config, Path(folder), has_report=False).summary.verdict == "valid"
         except (Exception, KeyboardInterrupt):
             return False
 

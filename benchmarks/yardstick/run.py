@@ -25,7 +25,7 @@ from kingslayer import Definite, Features, Indefinite, RunConfig, workloads
 from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.primitives.catalog import functions_of
 
 FAULTS = ("partition", "pause", "kill")
@@ -101,7 +101,7 @@ def outcome(name, seed=1):
         )  # fmt: skip
         with tempfile.TemporaryDirectory() as folder:
             try:
-                summary = session.run(config, Path(folder), has_report=False).summary
+                summary = testbeds.run(config, Path(folder), has_report=False).summary
             except HarnessError:
                 return "error"
         if summary.verdict != "valid":

@@ -68,7 +68,7 @@ def shrink(
     Example:
       kingslayer shrink store/latest --for 30m
     """
-    from kingslayer.harness.batch.shrink import run
+    from kingslayer.harness.bugs.shrink import run
 
     minutes_per_second = 1 / 60
     minutes = options.either(seconds, "minutes", minutes, minutes_per_second)
@@ -95,9 +95,9 @@ def shrink(
 
 def _shrink_exact(folder: Path, store: Path, kind: str | int, seconds: float, jobs: int, scheduler: str) -> int:
     """Search for a run's anomaly in the emulator, print the result, and return the exit code."""
-    from kingslayer.harness.batch.place import ExecutorConfig
-    from kingslayer.harness.batch.shrink import exact_search as search
-    from kingslayer.harness.exact.choice import replay_command
+    from kingslayer.harness.bugs.shrink import exact_search as search
+    from kingslayer.harness.sandboxes.exact.choice import replay_command
+    from kingslayer.harness.session.pool.place import ExecutorConfig
 
     executor = ExecutorConfig(jobs if options.is_typed("jobs") else 0, scheduler)  # with 0, the search chooses
     output.Console()  # creating it prints log messages from now on
@@ -133,9 +133,9 @@ def triage(folder: Path, yes: bool, path: Path | None = None, ticket: str = "", 
     """
     from msgspec.structs import replace
 
-    from kingslayer.harness.batch import triage as marks
-    from kingslayer.harness.findings import cases
-    from kingslayer.harness.findings.known import add_known
+    from kingslayer.harness.bugs import cases
+    from kingslayer.harness.bugs.known import add_known
+    from kingslayer.harness.session import triage as marks
 
     def link() -> str:
         if ticket or yes:

@@ -78,14 +78,14 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     """
     import msgspec
 
-    from kingslayer.harness.batch import journal
-    from kingslayer.harness.batch.hunt import run
-    from kingslayer.harness.batch.hunt.plan import Hunt
-    from kingslayer.harness.batch.place import ExecutorConfig
-    from kingslayer.harness.batch.results import formats
-    from kingslayer.harness.batch.suite.swarm_runs import NONE
-    from kingslayer.harness.subjects.cluster.configure import read_options
-    from kingslayer.harness.subjects.cluster.registry import default_system
+    from kingslayer.harness.cluster.configure import read_options
+    from kingslayer.harness.cluster.registry import default_system
+    from kingslayer.harness.session import journal
+    from kingslayer.harness.session.hunt import run
+    from kingslayer.harness.session.hunt.plan import Hunt
+    from kingslayer.harness.session.pool.place import ExecutorConfig
+    from kingslayer.harness.session.suite.swarm_runs import NONE
+    from kingslayer.harness.session.views import files as formats
 
     workloads = flags.pop("workload")
     faults = flags.pop("nemesis")

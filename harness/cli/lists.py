@@ -28,7 +28,7 @@ _KINDS = {
 def systems(chosen: str | None) -> None:
     """List the systems that can be tested, or one SYSTEM with the bugs that it can switch on."""
     from kingslayer.clusters.systems import SYSTEMS
-    from kingslayer.harness.subjects.cluster.registry import make_system, split_system
+    from kingslayer.harness.cluster.registry import make_system, split_system
 
     for name in [chosen] if chosen else SYSTEMS:
         system = make_system(*split_system(name), {})
@@ -41,7 +41,7 @@ def systems(chosen: str | None) -> None:
 
 def _print_bugs(system: Any) -> None:
     """Print the bugs that a system can switch on, grouped by the workloads that can find them."""
-    from kingslayer.harness.subjects.cluster.session import workloads_for_bug
+    from kingslayer.harness.cluster.testbeds import workloads_for_bug
 
     bugs_by_title: dict[str, dict[str, str]] = {}
     for bug, summary in info_of(system).bugs.items():
@@ -67,7 +67,7 @@ def workloads() -> None:
 @click.command("nemeses")
 def nemeses() -> None:
     """List the faults, with their parameters, and the scenarios. They include the own faults of this folder."""
-    from kingslayer.harness.subjects.cluster.registry import find_faults
+    from kingslayer.harness.cluster.registry import find_faults
     from kingslayer.nemesis import FAMILIES, groups, scenarios
     from kingslayer.options.config import DESCRIPTION
 

@@ -114,7 +114,7 @@ def main() -> None:
     for thread in threads:
         thread.join(THREAD_S / len(threads))
     # A command that has not imported this module cannot have left tasks behind.
-    interrupt = sys.modules.get("kingslayer.harness.signals.interrupt")
+    interrupt = sys.modules.get("kingslayer.harness.run.signals.interrupt")
     has_stuck_tasks = interrupt is not None and interrupt.left
     if any(thread.is_alive() for thread in threads) or has_stuck_tasks:
         with contextlib.suppress(OSError):
@@ -138,7 +138,7 @@ def run_command() -> int:
         return _code(errors.UsageError(error.format_message()), error.exit_code)
     except (click.Abort, KeyboardInterrupt):
         say("interrupted", err=True)
-        from kingslayer.harness.signals.interrupt import Interrupted
+        from kingslayer.harness.run.signals.interrupt import Interrupted
 
         return _code(Interrupted("interrupted"), 130)
     except errors.HarnessError as error:

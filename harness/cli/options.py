@@ -46,7 +46,7 @@ def _load(context: click.Context, _option: click.Parameter, names: tuple[str, ..
     """Load the code that --load names, unless the shell only asks for completions."""
     if not names or context.resilient_parsing:
         return
-    from kingslayer.harness.findings.named_code import load_named
+    from kingslayer.harness.bugs.named_code import load_named
 
     for name in names:
         load_named(name)

@@ -75,7 +75,7 @@ class Console(logging.Handler):
 
     def verdict(self, found: Result) -> None:
         """Print the result."""
-        from kingslayer.harness.exact.choice import replay_command
+        from kingslayer.harness.sandboxes.exact.choice import replay_command
 
         if self._as_json:
             json_result(found.summary)

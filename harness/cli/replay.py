@@ -19,8 +19,8 @@ from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
-    from kingslayer.harness.batch.repeats import Repetition
-    from kingslayer.harness.findings.cases import RegressionCase
+    from kingslayer.harness.bugs.cases import RegressionCase
+    from kingslayer.harness.bugs.replay.repetition import Repetition
     from kingslayer.harness.run.observer import Result
 
 SKIP: Final = 125
@@ -86,8 +86,8 @@ def replay(path: Path, until: float | None, store: Path, **flags: Any) -> int:
       kingslayer replay store/latest
       git bisect run kingslayer replay --bisect regressions/NAME.case.toml
     """
-    from kingslayer.harness.batch.scratch import scratch_folder
     from kingslayer.platforms.needs import require_posix
+    from kingslayer.platforms.scratch import scratch_folder
 
     require_posix("replaying a run")
     build = {key: flags[key] for key in ("backend", "binary", "image") if flags[key]}
@@ -105,7 +105,7 @@ def replay(path: Path, until: float | None, store: Path, **flags: Any) -> int:
 
 def _is_exact(path: Path) -> bool:
     """Return whether a path is an exact run or its export. Raise UsageError if it is missing, or a Python test."""
-    from kingslayer.harness.batch.shrink.failure import read_record
+    from kingslayer.harness.bugs.shrink.failure import read_record
 
     if not path.exists():
         raise UsageError(f"{path} does not exist", "give the folder of a run, or the file of a case")
@@ -117,11 +117,12 @@ def _is_exact(path: Path) -> bool:
 
 
 def _replay_exact(path: Path, scratch: Path, store: Path, until: float | None) -> int:
-    from kingslayer.harness.exact.tools import require_host
+    from kingslayer.harness.sandboxes.exact.tools import require_host
 
     require_host()
-    from kingslayer.harness.replays import export, replay
-    from kingslayer.harness.subjects.cluster.sandboxed import frozen
+    from kingslayer.harness.bugs.replay import exact as replay
+    from kingslayer.harness.bugs.replay import export
+    from kingslayer.harness.cluster.sandboxed import frozen
 
     stored = export.unpack(path, scratch) if path.is_file() else replay.read(path)
     result, comparison = replay.replay(stored, store, _Console(), until)
@@ -134,8 +135,8 @@ def _replay_exact(path: Path, scratch: Path, store: Path, until: float | None) -
 
 def _replay(request: _Request, scratch: Path) -> int:
     """Repeat a case or a stored run, print the answer, and return the exit code."""
-    from kingslayer.harness.findings.cases import read_case
-    from kingslayer.harness.replays import repeating
+    from kingslayer.harness.bugs.cases import read_case
+    from kingslayer.harness.bugs.replay import repeating
     from kingslayer.harness.run.store import RunFolder
 
     path = request.path
@@ -161,9 +162,9 @@ def _bisect(request: _Request, scratch: Path) -> int:
 
     git takes any code from 1 to 127 but SKIP for a bad commit, so an error returns SKIP or ABORT.
     """
-    from kingslayer.harness.findings.cases import read_case
-    from kingslayer.harness.replays.bisecting import CaseMistake, as_before_bisecting
-    from kingslayer.harness.signals.interrupt import Interrupted
+    from kingslayer.harness.bugs.cases import read_case
+    from kingslayer.harness.bugs.replay.bisecting import CaseMistake, as_before_bisecting
+    from kingslayer.harness.run.signals.interrupt import Interrupted
 
     case = None  # stays None if the case itself is unusable, which aborts the bisection
     try:
@@ -184,9 +185,9 @@ def _bisect(request: _Request, scratch: Path) -> int:
 
 def _repeat(case: RegressionCase, request: _Request, bisecting_in: Path | None = None) -> Repetition:
     """Repeat a case in its project's folder, and print the answer. A bisection gives its scratch folder."""
-    from kingslayer.harness.findings.checkout import on_build, project_of
-    from kingslayer.harness.findings.sightings import grouped
-    from kingslayer.harness.replays import bisecting, repeating
+    from kingslayer.harness.bugs.checkout import on_build, project_of
+    from kingslayer.harness.bugs.replay import bisecting, repeating
+    from kingslayer.harness.bugs.sightings import grouped
     from kingslayer.harness.run.store import REPORT, RunFolder
     from kingslayer.reports.text import anomaly_lines
 
@@ -239,7 +240,7 @@ def _answer(repetition: Repetition) -> str:
 
 def _next_command(repetition: Repetition, path: Path) -> str:
     """Return what the user should do after a replay; "" if there is no advice."""
-    from kingslayer.harness.findings.cases import known_line
+    from kingslayer.harness.bugs.cases import known_line
 
     case = repetition.case
     if repetition.answer == "back" and not case.found.shrunk:

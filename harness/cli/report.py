@@ -26,11 +26,11 @@ def report(folders: tuple[Path, ...], target: Path | None) -> None:
     FOLDER is the folder of a run, such as store/latest, or of a pytest session. A store stands for its newest session.
     Several sessions, such as the shards of a CI job, get one page together.
     """
-    from kingslayer.harness.batch.sessions.record import sessions_in
+    from kingslayer.harness.session.record import sessions_in
     from kingslayer.harness.stored_runs import report
 
     if target or len(folders) > 1 or sessions_in(folders[0]):
-        from kingslayer.harness.batch.sessions import formats
+        from kingslayer.harness.session.views import terminal as formats
 
         path = formats.report(folders, target, output.warn)
     else:

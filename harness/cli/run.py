@@ -73,9 +73,9 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
       kingslayer run etcd --workload lock --nemesis partition,kill --for 2m
     """
     gc.disable()  # modules live as long as the process, so the collector need never visit them
-    from kingslayer.harness.batch import search
-    from kingslayer.harness.batch.heartbeat import Beating
-    from kingslayer.harness.subjects.cluster import session
+    from kingslayer.harness.cluster import testbeds
+    from kingslayer.harness.session import search
+    from kingslayer.harness.session.pool.heartbeat import Beating
 
     gc.freeze()
     gc.enable()
@@ -95,7 +95,7 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
 
     if seeds is None:
         observer = console if flags["heartbeat"] is None else Beating(console, flags["heartbeat"])
-        return _concluded(session.run(chosen, store, observer), as_json=as_json)
+        return _concluded(testbeds.run(chosen, store, observer), as_json=as_json)
     result, tried = search.search_within(chosen, seeds, seconds or math.inf, store, console)
     if result is None:
         say(f'{{"verdict": "valid", "seed": {chosen.seed}, "seeds": {tried}}}' if as_json else "All runs are valid.")
@@ -106,7 +106,7 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
 def _concluded(result: Result, *, as_json: bool) -> int:
     """Name the published bugs in a run's report and in the terminal, and return the run's exit code."""
     if result.summary.anomalies:
-        from kingslayer.harness.findings.tickets import store_published
+        from kingslayer.harness.bugs.tickets import store_published
         from kingslayer.reports.known import known_lines
 
         for line in known_lines(result.summary.anomalies, store_published(result)):
@@ -116,7 +116,7 @@ def _concluded(result: Result, *, as_json: bool) -> int:
 
 def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, flags: dict[str, Any]) -> int:
     """Test the programs of a description. Only the flags that the user has typed replace its keys."""
-    from kingslayer.harness.subjects.descriptions import DESCRIPTIONS
+    from kingslayer.harness.subjects import DESCRIPTIONS
 
     if typed := [name for name in ("seeds", "reads") if options.is_typed(name)]:
         raise UsageError(
@@ -132,9 +132,9 @@ def _run_workers(file: str, store: Path, as_json: bool, seconds: float | None, f
 
 def config(system: str | None, flags: dict[str, Any]) -> RunConfig:
     """Return the configuration that the flags of `run` describe."""
-    from kingslayer.harness.subjects.cluster.configure import configure
-    from kingslayer.harness.subjects.cluster.registry import default_system
-    from kingslayer.harness.subjects.cluster.session import default_workload
+    from kingslayer.harness.cluster.configure import configure
+    from kingslayer.harness.cluster.registry import default_system
+    from kingslayer.harness.cluster.testbeds import default_workload
     from kingslayer.nemesis.schedule.run_plan import check_points
 
     values = _values(flags)
@@ -159,7 +159,7 @@ def _untyped() -> tuple[str, ...]:
 
 def _values(flags: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values of those flags that are options of a run, by key."""
-    from kingslayer.harness.subjects.cluster.configure import read_options
+    from kingslayer.harness.cluster.configure import read_options
 
     return read_options({key: flags[key] for key in OPTIONS if key in flags}, lambda option: option.flag)
 
@@ -206,14 +206,14 @@ def campaign(
     """
     import msgspec
 
-    from kingslayer.harness.batch import campaign
-    from kingslayer.harness.batch.local_executor import usual_jobs
-    from kingslayer.harness.batch.night.from_flags import batch_of
-    from kingslayer.harness.batch.outcome import Outcome, combination
-    from kingslayer.harness.batch.place import ExecutorConfig
-    from kingslayer.harness.batch.plan import run_batch
-    from kingslayer.harness.batch.results import formats
-    from kingslayer.harness.batch.results.results import Results
+    from kingslayer.harness.session import campaign
+    from kingslayer.harness.session.findings import Results
+    from kingslayer.harness.session.night.from_flags import batch_of
+    from kingslayer.harness.session.outcome import Outcome, combination
+    from kingslayer.harness.session.plan import run_batch
+    from kingslayer.harness.session.pool.local_executor import usual_jobs
+    from kingslayer.harness.session.pool.place import ExecutorConfig
+    from kingslayer.harness.session.views import files as formats
 
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
@@ -267,9 +267,9 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     """Do the campaign that a file describes, and return the exit code."""
     import msgspec
 
-    from kingslayer.harness.batch import campaign, journal
-    from kingslayer.harness.batch.night import run
-    from kingslayer.harness.batch.results import formats
+    from kingslayer.harness.session import campaign, journal
+    from kingslayer.harness.session.night import run
+    from kingslayer.harness.session.views import files as formats
 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(
@@ -311,7 +311,7 @@ def clean(hosts: str) -> None:
         removed, kept = backend_on(hosts).clean()
     else:
         from kingslayer.clusters.backends.leftovers import clean
-        from kingslayer.harness.exact import images
+        from kingslayer.harness.sandboxes.exact import images
 
         output.Console()  # creating it prints log messages from now on
         removed, kept = clean()

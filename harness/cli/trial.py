@@ -14,7 +14,7 @@ from kingslayer.text.printable import visible
 from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
-    from kingslayer.harness.trial.calls import TrialCalls
+    from kingslayer.harness.cluster.trial.calls import TrialCalls
     from kingslayer.promises.row import Promise
 
 _COLUMNS = 100
@@ -38,9 +38,9 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
 
     from kingslayer.api.errors import ContractError
     from kingslayer.api.system_info import info_of
-    from kingslayer.harness.subjects.cluster.configure import configure
-    from kingslayer.harness.subjects.cluster.registry import default_system, find_system, node_count
-    from kingslayer.harness.trial.run import NODES, promised, try_system
+    from kingslayer.harness.cluster.configure import configure
+    from kingslayer.harness.cluster.registry import default_system, find_system, node_count
+    from kingslayer.harness.cluster.trial.run import NODES, promised, try_system
 
     system = default_system() if system is None else system
     count = nodes or node_count(system)

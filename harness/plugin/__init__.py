@@ -28,10 +28,10 @@ from kingslayer.harness.plugin.own_faults import faults_supplied
 
 if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
+    from kingslayer.harness.cluster.experiment.api import Experiment
+    from kingslayer.harness.cluster.standing import StandingCluster
     from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
-    from kingslayer.harness.subjects.cluster.experiment.api import Experiment
-    from kingslayer.harness.subjects.cluster.standing import StandingCluster
     from kingslayer.options.config import RunConfig
 
 EACH: Final = ("each_workload", "each_nemesis")
@@ -162,8 +162,8 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     """Collect the files of regression cases."""
     if not file_path.name.endswith(".case.toml") or file_path.name.startswith("."):
         return None
-    from kingslayer.harness.batch.journal import RUNS
     from kingslayer.harness.plugin.regressions import CaseFile
+    from kingslayer.harness.session.journal import RUNS
 
     # A case that a batch has left in the store is no test of the project, unless the command names it.
     is_named = parent.session.isinitpath(file_path) or parent.session.isinitpath(file_path.parent)
@@ -328,6 +328,6 @@ def _simulated_config(request: pytest.FixtureRequest, backend: str) -> RunConfig
         if backend:
             find_backend(backend)  # a misspelt name must not skip the test
         pytest.skip(NEEDED)
-    from kingslayer.harness.subjects.cluster.configure import configure
+    from kingslayer.harness.cluster.configure import configure
 
     return configure(options.system(request.config), options.of_runs(request.config))

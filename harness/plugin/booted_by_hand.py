@@ -20,17 +20,17 @@ from kingslayer.checkers.every_run.log_patterns import KERNEL, LoggedLine
 from kingslayer.checkers.every_run.server_ends import BY_SIGNAL, CRASH, CRASH_SIGNALS
 from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.backends.remote_node import RemoteNode
-from kingslayer.harness.findings.bug import AnomalyTraits
+from kingslayer.harness.bugs.bug import AnomalyTraits
+from kingslayer.harness.cluster.evidence.child_crashes import ChildCrashes
+from kingslayer.harness.cluster.evidence.logs import search
+from kingslayer.harness.cluster.judging.alarm import Alarm
+from kingslayer.harness.cluster.judging.alarms import Alarms
+from kingslayer.harness.cluster.judging.notes import LogNotes
+from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin.expected import advice_for, is_expected
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.evidence.child_crashes import ChildCrashes
-from kingslayer.harness.subjects.cluster.evidence.logs import search
-from kingslayer.harness.subjects.cluster.judging.alarm import Alarm
-from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
-from kingslayer.harness.subjects.cluster.judging.notes import LogNotes
-from kingslayer.harness.subjects.cluster.standing import StandingCluster
 from kingslayer.platforms.signals import Signals
 from kingslayer.promises.cluster import NO_CRASH
 from kingslayer.text.printable import visible

@@ -13,7 +13,7 @@ import pytest
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
-from kingslayer.harness.subjects.descriptions import DESCRIPTIONS, DescribedRun
+from kingslayer.harness.subjects import DESCRIPTIONS, DescribedRun
 from kingslayer.options.settings_files import describes_workers
 
 

@@ -33,7 +33,7 @@ class Downloads(logging.Handler):
     def show(cls) -> None:
         """Install the handler, once per process."""
         logging.getLogger("kingslayer.clusters.packages").setLevel(logging.INFO)
-        for name in ("kingslayer.clusters.packages", "kingslayer.harness.places.engine"):
+        for name in ("kingslayer.clusters.packages", "kingslayer.harness.sandboxes.engine"):
             logging.getLogger(name).addHandler(cls())
         for name in ("kingslayer.clusters.systems.described", options.__name__):  # each test reads these files again
             logging.getLogger(name).addHandler(cls(repeats=False))

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.findings.bug import AnomalyTraits, Bug
-from kingslayer.harness.findings.known import ANY_VERSION, Known
+from kingslayer.harness.bugs.bug import AnomalyTraits, Bug
+from kingslayer.harness.bugs.known import ANY_VERSION, Known
 from kingslayer.harness.plugin.options import EXPECT_ANOMALY
 from kingslayer.history.kinds import about
 

@@ -13,19 +13,19 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, FaultError, Inconclusive, UsageError
 from kingslayer.clusters.backends.choice import SIMULATED
+from kingslayer.harness.cluster.configure import read_options, with_options
+from kingslayer.harness.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.cluster.experiment.api import Experiment, RunEnded
+from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
+from kingslayer.harness.cluster.registry import find_workload, split_system
+from kingslayer.harness.cluster.standing import StandingCluster
+from kingslayer.harness.cluster.testbeds import Testbed, default_workload
 from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.options import REPEATED_BY
 from kingslayer.harness.plugin.runs import KnownAnomaly, RunWorkload, refuse_cluster_options
 from kingslayer.harness.run.own_checks import Check, read_checks
-from kingslayer.harness.signals.interrupt import require_plain_caller
-from kingslayer.harness.subjects.cluster.configure import read_options, with_options
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.subjects.cluster.experiment.api import Experiment, RunEnded
-from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun, Ending
-from kingslayer.harness.subjects.cluster.registry import find_workload, split_system
-from kingslayer.harness.subjects.cluster.session import Session, default_workload
-from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.harness.run.signals.interrupt import require_plain_caller
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import CYCLES
 
@@ -128,7 +128,7 @@ class RunExperiment(RunWorkload):
         cluster = self._cluster
         if is_virtual(config):
             log = PytestLog()
-            cluster = StandingCluster(Session.open(config, log), config, self._store, log, parts=None)
+            cluster = StandingCluster(Testbed.open(config, log), config, self._store, log, parts=None)
             stack.enter_context(closing(cluster))
         else:
             assert cluster is not None, "without a cluster, the plugin skips the test"

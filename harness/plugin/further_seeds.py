@@ -14,11 +14,7 @@ from typing import Final
 import pytest
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
-from kingslayer.harness.batch.least_evidence import FurtherRun, LeastEvidence
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.suite.entry import SWARM
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
-from kingslayer.harness.batch.suite.selection import priority
+from kingslayer.harness.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.plugin.collection import shares_cluster
 from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED, entry_of, is_case
 from kingslayer.harness.plugin.pacing import Pacing
@@ -28,7 +24,11 @@ from kingslayer.harness.plugin.shipped import AlreadyValid
 from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.tally import add_without_files, stored_outcome
 from kingslayer.harness.plugin.text import RunProperties, runs_of
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.sources.least_evidence import FurtherRun, LeastEvidence
+from kingslayer.harness.session.suite.entry import SWARM
+from kingslayer.harness.session.suite.planned_run import PlannedRun
+from kingslayer.harness.session.suite.selection import priority
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import scenarios
 

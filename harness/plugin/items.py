@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from kingslayer.harness.batch.suite.entry import SuiteTest
+from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.migrations.old_regressions import is_old_regression
 from kingslayer.migrations.records import upgraded_backend
 from kingslayer.workloads import suite

@@ -11,9 +11,9 @@ import pytest
 from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.systems.kubernetes import Kubernetes
 from kingslayer.clusters.systems.kubernetes.local import ApiServer, api_server
+from kingslayer.harness.cluster.registry import split_system
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.downloads import Downloads
-from kingslayer.harness.subjects.cluster.registry import split_system
 
 
 def serve(config: pytest.Config, folder: Path) -> Iterator[ApiServer]:

@@ -6,9 +6,9 @@ from typing import Final
 
 import pytest
 
-from kingslayer.harness.batch.suite.plan import Draw
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.session.suite.plan import Draw
 
 _SEEDS: Final = "kingslayer/seeds"
 """The key in pytest's cache that has the seed of each failed test."""

@@ -11,11 +11,11 @@ from typing import Final
 import pytest
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, describe
+from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.harness.plugin.text import RunProperties, runs_of, with_verdict, without_runs
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.own_checks import amended, first_lines
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.text.printable import visible
 

@@ -18,12 +18,12 @@ import pytest
 from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.plugin.forecast import RunTime, time_left_s
 from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.plugin.items import PLANNED_LENGTHS_S, entry_of, is_case, is_shipped
 from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.harness.session.views.forecast import RunTime, time_left_s
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.facts import AWAITED_S

@@ -17,12 +17,6 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.packages.binaries import sha256
-from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.builds import fingerprint
-from kingslayer.harness.batch.fingerprints import of_kingslayer
-from kingslayer.harness.batch.headroom import cpus
-from kingslayer.harness.batch.journal import open_journal
-from kingslayer.harness.batch.sessions.record import PREFIX, RECORD
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import needs_cluster
 from kingslayer.harness.plugin.items import is_shipped
@@ -33,6 +27,12 @@ from kingslayer.harness.plugin.suite_journal import BATCH, key_of
 from kingslayer.harness.plugin.tally import stored_outcome
 from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.batch import Batch
+from kingslayer.harness.session.builds.fingerprints import of_kingslayer
+from kingslayer.harness.session.builds.identity import fingerprint
+from kingslayer.harness.session.journal import open_journal
+from kingslayer.harness.session.pool.headroom import cpus
+from kingslayer.harness.session.record import PREFIX, RECORD
 from kingslayer.options.settings_files import read_json
 from kingslayer.text.printable import visible
 

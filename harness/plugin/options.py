@@ -15,7 +15,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
 
 if TYPE_CHECKING:
-    from kingslayer.harness.findings.known import Known
+    from kingslayer.harness.bugs.known import Known
 
 NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EXPECT_ANOMALY: Final = "expect_anomaly"
@@ -158,7 +158,7 @@ def known(config: pytest.Config) -> list[Known]:
     Raises:
         UsageError: the file is malformed, or a file that the user has named does not exist.
     """
-    from kingslayer.harness.findings.cases import known_bugs
+    from kingslayer.harness.bugs.cases import known_bugs
 
     named = value(config, "--cluster-known")
     base = config.rootpath if config.getoption("--cluster-known") is None else config.invocation_params.dir
@@ -179,7 +179,7 @@ def case_folders(config: pytest.Config) -> list[Path]:
 
 def names_version(config: pytest.Config) -> bool:
     """Return whether the user has chosen the session's version of the system."""
-    from kingslayer.harness.subjects.cluster.registry import split_system
+    from kingslayer.harness.cluster.registry import split_system
 
     version = split_system(system(config))[1]
     return bool(version)
@@ -206,7 +206,7 @@ def of_runs(config: pytest.Config, *, with_defaults: bool = True) -> dict[str, A
     Raises:
         UsageError: a value is wrong.
     """
-    from kingslayer.harness.subjects.cluster.configure import read_options
+    from kingslayer.harness.cluster.configure import read_options
 
     read = value if with_defaults else _explicit_value
     texts = {key: read(config, option.pytest_flag) for key, option in _OF_RUNS.items()}

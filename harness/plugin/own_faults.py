@@ -23,7 +23,7 @@ def faults_supplied(config: pytest.Config, item: pytest.Item | None = None) -> I
     with_faults = [module for module in modules if api and api.faults_in(module)]
     try:
         if with_faults:
-            from kingslayer.harness.subjects.cluster.own_faults import supplied_by
+            from kingslayer.harness.cluster.own_faults import supplied_by
 
             with supplied_by(with_faults):
                 yield

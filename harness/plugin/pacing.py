@@ -12,11 +12,7 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.headroom import can_look
-from kingslayer.harness.batch.least_evidence import FurtherRun
-from kingslayer.harness.batch.suite.plan import long_runs_early
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.collection import is_overridden, reports_results, shares_cluster, start_cluster
 from kingslayer.harness.plugin.items import IS_EXTRA, PLANNED_LENGTHS_S, entry_of, is_case
@@ -26,7 +22,11 @@ from kingslayer.harness.plugin.session import ClusterSession
 from kingslayer.harness.plugin.shipped import OVER_BUDGET, RunShipped
 from kingslayer.harness.plugin.side_by_side import ADAPTIVE_JOBS, SideBySide
 from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER, SuiteJournal
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.session.batch import Batch
+from kingslayer.harness.session.pool.headroom import can_look
+from kingslayer.harness.session.sources.least_evidence import FurtherRun
+from kingslayer.harness.session.suite.plan import long_runs_early
+from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.options.option import duration_s
 
 RUN_S: Final = 20.0

@@ -18,25 +18,25 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive
 from kingslayer.clusters.backends.choice import SIMULATED
-from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.headroom import Headroom, can_look, cpus
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.repeats import Repetition, repeat
-from kingslayer.harness.batch.sessions.record import Replayed
-from kingslayer.harness.findings import cases
-from kingslayer.harness.findings.cases import RegressionCase
-from kingslayer.harness.findings.checkout import on_build, project_of
-from kingslayer.harness.findings.known import is_same_system
-from kingslayer.harness.findings.sightings import BugSighting
-from kingslayer.harness.findings.tickets import store_tickets
+from kingslayer.harness.bugs import cases
+from kingslayer.harness.bugs.cases import RegressionCase
+from kingslayer.harness.bugs.checkout import on_build, project_of
+from kingslayer.harness.bugs.known import is_same_system
+from kingslayer.harness.bugs.replay.repetition import Repetition, repeat
+from kingslayer.harness.bugs.sightings import BugSighting
+from kingslayer.harness.bugs.tickets import store_tickets
 from kingslayer.harness.plugin import options, scheduler
 from kingslayer.harness.plugin.live import LiveProgress
 from kingslayer.harness.plugin.shipped import STOPPED, result_of
 from kingslayer.harness.plugin.side_by_side import JOBS_MAX
 from kingslayer.harness.plugin.suite_journal import BATCH
 from kingslayer.harness.plugin.text import describe, near, verdict_text
-from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.harness.session.batch import Batch
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.headroom import Headroom, can_look, cpus
+from kingslayer.harness.session.pool.pool import RunPool
+from kingslayer.harness.session.record import Replayed
+from kingslayer.harness.subjects import kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 from kingslayer.text.printable import visible
 from kingslayer.text.quoting import command_line

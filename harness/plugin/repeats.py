@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.results.results import FoundBug
 from kingslayer.harness.plugin.text import near, runs_of
 from kingslayer.harness.run.store import REPORT
+from kingslayer.harness.session.findings import FoundBug
 from kingslayer.text.printable import one_line
 from kingslayer.workloads import suite
 

@@ -11,9 +11,9 @@ import pytest
 
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.clusters.packages.shipment import UnlistedFiles
-from kingslayer.harness.batch.place import ExecutorConfig, Fleet, connect
-from kingslayer.harness.batch.pool import MANY_RUNS
 from kingslayer.harness.plugin import options
+from kingslayer.harness.session.pool.place import ExecutorConfig, Fleet, connect
+from kingslayer.harness.session.pool.pool import MANY_RUNS
 from kingslayer.platforms.needs import require_posix
 
 FLAG: Final = "--cluster-scheduler"

@@ -3,7 +3,7 @@
 Every run starts the system anew on these machines. With pytest-xdist each worker has machines of its own. The
 controller runs no tests, but it opens a session, too: it chooses the backend, and installs the system once.
 
-Here "session" always means pytest's. The harness's class `Session` is called the testbed.
+Here "session" always means pytest's. The harness's class `Testbed` is called the testbed.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
-from kingslayer.harness.batch.scratch import scratch_folder
-from kingslayer.harness.batch.suite.catalog import Catalog
-from kingslayer.harness.batch.suite.defaults import RunDefaults
-from kingslayer.harness.batch.suite.entry import Function, SuiteTest
-from kingslayer.harness.batch.suite.plan import Draw, SuiteOptions, SuitePlan, plan_suite
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
-from kingslayer.harness.findings.known import shared_with_runs
+from kingslayer.harness.bugs.known import shared_with_runs
+from kingslayer.harness.cluster.boot_in_child import try_boot
+from kingslayer.harness.cluster.configure import configure, left_open
+from kingslayer.harness.cluster.driving import takeover
+from kingslayer.harness.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.cluster.judging.promised import promises_of
+from kingslayer.harness.cluster.standing import StandingCluster
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.downloads import Downloads
 from kingslayer.harness.plugin.experiments import RunExperiment
@@ -41,16 +42,15 @@ from kingslayer.harness.plugin.own_tests import may_use_cluster
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.plugin.shipped import RunShipped, SuiteRuns
 from kingslayer.harness.run.commits import commit_of, short
-from kingslayer.harness.signals.hooks import is_users
-from kingslayer.harness.subjects.cluster.boot_in_child import try_boot
-from kingslayer.harness.subjects.cluster.configure import configure, left_open
-from kingslayer.harness.subjects.cluster.driving import takeover
-from kingslayer.harness.subjects.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.subjects.cluster.judging.promised import promises_of
-from kingslayer.harness.subjects.cluster.session import Session
-from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.harness.run.signals.hooks import is_users
+from kingslayer.harness.session.suite.catalog import Catalog
+from kingslayer.harness.session.suite.defaults import RunDefaults
+from kingslayer.harness.session.suite.entry import Function, SuiteTest
+from kingslayer.harness.session.suite.plan import Draw, SuiteOptions, SuitePlan, plan_suite
+from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, pytest_words
+from kingslayer.platforms.scratch import scratch_folder
 from kingslayer.reports.words import amount
 from kingslayer.text.printable import visible
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
@@ -73,7 +73,7 @@ class ClusterSession:
 
     def __init__(
         self,
-        session: Session,
+        session: Testbed,
         config: RunConfig,
         store: Path,
         values: Mapping[str, Any],
@@ -218,7 +218,7 @@ class ClusterSession:
         Skip the test if no such backend works.
         """
         try:
-            testbed = Session.open(self._requested_config, PytestLog())
+            testbed = Testbed.open(self._requested_config, PytestLog())
         except HarnessError as error:
             pytest.skip(
                 "the `cluster` fixture needs direct network access to the nodes (run_workload "
@@ -337,7 +337,7 @@ def open_session(pytest_config: pytest.Config, chosen: Mapping[str, Any]) -> Clu
         config = replace(config, adapts=left_open(options.of_runs(pytest_config, with_defaults=False)))
         plan_run(config)  # wrong names of faults are reported before anything starts
         known = options.known(pytest_config)  # and so is a malformed known.toml
-        testbed = Session.open(config, StartLog(), is_local=False, keeps_network=True)
+        testbed = Testbed.open(config, StartLog(), is_local=False, keeps_network=True)
     except ClusterError as error:
         pytest.exit(str(error), returncode=error.exit_code)
     except HarnessError as error:

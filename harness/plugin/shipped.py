@@ -22,10 +22,8 @@ from kingslayer.api.errors import (
     problem_of,
 )
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.suite.entry import UNFIT
-from kingslayer.harness.batch.suite.plan import SuitePlan, arguments_of
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.cluster.judging.reached import NOT_REACHED, OUT_OF_REACH
+from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import RunWorkload, TimedOut
@@ -33,10 +31,12 @@ from kingslayer.harness.plugin.side_by_side import SideBySide
 from kingslayer.harness.plugin.suite_journal import SuiteJournal, has_failed_boot
 from kingslayer.harness.plugin.text import test_command
 from kingslayer.harness.run.observer import Result
+from kingslayer.harness.run.signals.interrupt import Interrupted, alarms_end
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.interrupt import Interrupted, alarms_end
-from kingslayer.harness.subjects.cluster.judging.reached import NOT_REACHED, OUT_OF_REACH
-from kingslayer.harness.subjects.cluster.standing import StandingCluster
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.suite.entry import UNFIT
+from kingslayer.harness.session.suite.plan import SuitePlan, arguments_of
+from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import scenario_in

@@ -21,17 +21,17 @@ from typing import Final, NamedTuple, Self
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HarnessError, UsageError, problem_of
-from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.headroom import Headroom, cpus
-from kingslayer.harness.batch.local_executor import LocalExecutor
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import ExecutorConfig, Fleet, RunExecutor
-from kingslayer.harness.batch.pool import RunPool
-from kingslayer.harness.batch.suite.entry import SuiteTest
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
-from kingslayer.harness.batch.suite.sharing import grouped, needs_own_cluster, with_shared_rate
 from kingslayer.harness.plugin import scheduler
 from kingslayer.harness.plugin.suite_journal import SuiteJournal, key_of
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.driver import drive
+from kingslayer.harness.session.pool.headroom import Headroom, cpus
+from kingslayer.harness.session.pool.local_executor import LocalExecutor
+from kingslayer.harness.session.pool.place import ExecutorConfig, Fleet, RunExecutor
+from kingslayer.harness.session.pool.pool import RunPool
+from kingslayer.harness.session.suite.entry import SuiteTest
+from kingslayer.harness.session.suite.planned_run import PlannedRun
+from kingslayer.harness.session.suite.sharing import grouped, needs_own_cluster, with_shared_rate
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig

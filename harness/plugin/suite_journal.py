@@ -9,10 +9,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.batch import Batch
-from kingslayer.harness.batch.least_evidence import FurtherRun
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
+from kingslayer.harness.session.batch import Batch
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.sources.least_evidence import FurtherRun
+from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig

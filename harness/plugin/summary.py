@@ -16,23 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HarnessError
-from kingslayer.harness.batch.journal import RUNS, RunJournal
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.results.results import FoundBug
-from kingslayer.harness.batch.sessions import formats
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import (
-    FURTHER_SEEDS,
-    LATEST,
-    PREFIX,
-    RECORD,
-    RecordedTest,
-    SessionRecord,
-    read_record,
-)
-from kingslayer.harness.batch.suite.entry import LEFT, UNFIT
-from kingslayer.harness.batch.suite.scope import scope_of
-from kingslayer.harness.findings.bug import Bug
+from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.plugin import github, options
 from kingslayer.harness.plugin.collection import reports_results
 from kingslayer.harness.plugin.items import IS_EXTRA
@@ -43,6 +27,22 @@ from kingslayer.harness.plugin.suite_journal import BATCH, LISTENER
 from kingslayer.harness.plugin.tally import Tally
 from kingslayer.harness.plugin.text import near
 from kingslayer.harness.run.store import REPORT, RunFolder
+from kingslayer.harness.session.findings import FoundBug
+from kingslayer.harness.session.journal import RUNS, RunJournal
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.record import (
+    FURTHER_SEEDS,
+    LATEST,
+    PREFIX,
+    RECORD,
+    RecordedTest,
+    SessionRecord,
+    read_record,
+)
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.suite.entry import LEFT, UNFIT
+from kingslayer.harness.session.suite.scope import scope_of
+from kingslayer.harness.session.views import terminal as formats
 from kingslayer.platforms.files import point_link
 from kingslayer.primitives.registry import own_sentences
 from kingslayer.promises.standing import PromiseState

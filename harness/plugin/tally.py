@@ -13,8 +13,16 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.sessions.record import (
+from kingslayer.harness.bugs.known import Known
+from kingslayer.harness.cluster.judging.reached import SITUATION
+from kingslayer.harness.plugin import github
+from kingslayer.harness.plugin.collection import needs_cluster
+from kingslayer.harness.plugin.expected import MARKS
+from kingslayer.harness.plugin.items import WHY
+from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.record import (
     DESELECTED,
     UNREACHED,
     PytestOutcome,
@@ -22,14 +30,6 @@ from kingslayer.harness.batch.sessions.record import (
     RecordedTest,
     Replayed,
 )
-from kingslayer.harness.findings.known import Known
-from kingslayer.harness.plugin import github
-from kingslayer.harness.plugin.collection import needs_cluster
-from kingslayer.harness.plugin.expected import MARKS
-from kingslayer.harness.plugin.items import WHY
-from kingslayer.harness.plugin.text import RunProperties, describe, runs_of, with_verdict
-from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
 from kingslayer.history.checks import gap
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import scenario_in

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kingslayer.harness.exact.choice import replay_command
+from kingslayer.harness.cluster.judging.reached import SITUATION
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import REPORT
-from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
+from kingslayer.harness.sandboxes.exact.choice import replay_command
 from kingslayer.history.causes import Cause
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig

@@ -11,7 +11,7 @@ from kingslayer.checkers.evidence import data
 from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
 from kingslayer.checkers.words import show
-from kingslayer.harness.signals.deadline import unlimited
+from kingslayer.harness.run.signals.deadline import unlimited
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History

@@ -32,8 +32,8 @@ from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.harness.run.problems import all_faults_missed, end_event, has_completed, problems_of
 from kingslayer.harness.run.remarks import early_end_remarks, missed_remarks, remarks_of
+from kingslayer.harness.run.signals.computing import interruptible
 from kingslayer.harness.run.store_notes import with_store_notes
-from kingslayer.harness.signals.computing import interruptible
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.history import History

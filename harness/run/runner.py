@@ -29,14 +29,14 @@ from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.judge import Criteria, judge
 from kingslayer.harness.run.observer import PROGRESS_S, Observer, Progress, Result
 from kingslayer.harness.run.recorder import Recorder
+from kingslayer.harness.run.signals import interrupt
+from kingslayer.harness.run.signals.computing import computing, interruptible
+from kingslayer.harness.run.signals.hooks import END_S
+from kingslayer.harness.run.signals.interrupt import Interrupted, unless
+from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.stalls import record_own_stalls
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.signals import interrupt
-from kingslayer.harness.signals.computing import computing, interruptible
-from kingslayer.harness.signals.hooks import END_S
-from kingslayer.harness.signals.interrupt import Interrupted, unless
-from kingslayer.harness.signals.stop import Stop
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, RUN, WORKERS
 from kingslayer.history.verdict import Summary

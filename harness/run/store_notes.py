@@ -18,7 +18,7 @@ from kingslayer.history.verdict import Anomaly
 from kingslayer.options.settings_files import read_toml
 from kingslayer.units import SECOND_NS
 
-PUBLISHED: Final = Path(__file__).parents[1] / "findings/published.toml"
+PUBLISHED: Final = Path(__file__).parents[1] / "bugs/published.toml"
 _FELT_BY_STORE: Final = {
     "kill": Effect.RESTARTS,
     "service-kill": Effect.RESTARTS,

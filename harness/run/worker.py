@@ -35,7 +35,7 @@ from kingslayer.generator.base import FOREVER_NS, Context, Generator, Source, Wa
 from kingslayer.harness.run.last_phase import LastPhase
 from kingslayer.harness.run.recorder import FLUSH_S, Recorder
 from kingslayer.harness.run.routes import Route, Routes
-from kingslayer.harness.signals.hooks import contained, limited
+from kingslayer.harness.run.signals.hooks import contained, limited
 from kingslayer.history.failures import Failure
 from kingslayer.history.op import INJECT, NEMESIS, OPEN_TIMED_OUT, TIMED_OUT, Call, EventType
 from kingslayer.units import SECOND_NS

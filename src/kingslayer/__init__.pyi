@@ -72,6 +72,12 @@ from kingslayer.api.protocols import System as System
 from kingslayer.api.protocols import Unavailable as Unavailable
 from kingslayer.api.system_info import SystemInfo as SystemInfo
 from kingslayer.checkers import checker_for as checker_for
+from kingslayer.harness.cluster.experiment.api import ActiveFault as ActiveFault
+from kingslayer.harness.cluster.experiment.api import Experiment as Experiment
+from kingslayer.harness.cluster.experiment.api import TimedOut as TimedOut
+from kingslayer.harness.cluster.experiment.pending import Pending as Pending
+from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
+from kingslayer.harness.cluster.testbeds import run as run
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer
@@ -79,12 +85,6 @@ from kingslayer.harness.run.observer import Progress as Progress
 from kingslayer.harness.run.observer import Result as Result
 from kingslayer.harness.run.own_checks import RecordedFault as RecordedFault
 from kingslayer.harness.run.own_checks import Recording as Recording
-from kingslayer.harness.subjects.cluster.experiment.api import ActiveFault as ActiveFault
-from kingslayer.harness.subjects.cluster.experiment.api import Experiment as Experiment
-from kingslayer.harness.subjects.cluster.experiment.api import TimedOut as TimedOut
-from kingslayer.harness.subjects.cluster.experiment.pending import Pending as Pending
-from kingslayer.harness.subjects.cluster.session import run as run
-from kingslayer.harness.subjects.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.history.causes import Cause as Cause
 from kingslayer.history.history import History as History
 from kingslayer.history.history import HistoryWarning as HistoryWarning

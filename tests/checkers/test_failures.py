@@ -7,8 +7,8 @@ from kingslayer.checkers.every_run.stats import errors_without_fault
 from kingslayer.checkers.races import RACE, Races
 from kingslayer.checkers.telling_answers import contended, was_sent
 from kingslayer.clusters.processes.frames import portable
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.history.failures import Failure
 from kingslayer.history.lines import scanned
 from tests.checkers.every_run.test_liveness import STUCK, check, phase
@@ -93,7 +93,7 @@ class Erring(Intercepted):
 def test_a_run_quotes_its_errors_without_a_fault(workload, tmp_path):
     """The fast reader knows the events that record them."""
     values = {"workload": workload, "nemesis": (), "nodes": 1, "seed": 1, "time_limit": 2.0, "rate": 50.0}
-    result = session.run(configure(f"{__name__}:Erring", values), tmp_path, Silent())
+    result = testbeds.run(configure(f"{__name__}:Erring", values), tmp_path, Silent())
 
     quoted = result.summary.errors_without_fault[0]
     assert gives(quoted, 500, "RuntimeError")

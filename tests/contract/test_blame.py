@@ -6,8 +6,8 @@ from benchmarks.generated.weaker import entries_in
 from kingslayer import Anomaly, RunConfig
 from kingslayer.contract.blame import Charge, advice
 from kingslayer.contract.terms import Contract
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.sightings import grouped, sightings_of
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.sightings import grouped, sightings_of
 from kingslayer.history.verdict import Circumstances
 from tests.contract.behaviours import FAULTS, advised, early_ends, end, judged, played, struck, take
 from tests.contract.test_freedoms import stuck_after

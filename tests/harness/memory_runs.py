@@ -8,11 +8,11 @@ from typing import Any
 
 from kingslayer import workloads
 from kingslayer.api.protocols import Backend, System
+from kingslayer.harness.cluster.subject import ClusterSubject
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.cluster.session import Session
-from kingslayer.harness.subjects.cluster.subject import ClusterSubject
+from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
 from tests.harness.silent import Silent
@@ -27,8 +27,8 @@ def config(**more: Any) -> RunConfig:
 def run_one(each: RunConfig, store: Path, system: System | None = None, backend: Backend | None = None) -> Result:
     """Do one run; on another system or backend than the named one, where one is given."""
     told = Silent()
-    opened = Session.open(each, told)
-    session = Session(system or opened.system, backend or opened.backend, ())
+    opened = Testbed.open(each, told)
+    session = Testbed(system or opened.system, backend or opened.backend, ())
     workload = workloads.find(each.workload)(each.options)
 
     async def whole() -> Result:

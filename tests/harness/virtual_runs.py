@@ -6,12 +6,12 @@ from pathlib import Path
 
 from kingslayer import workloads
 from kingslayer.checkers import of_every_run
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.subject import ClusterSubject
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import HISTORY
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.session import Session
-from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.schedule.run_plan import plan_run
@@ -31,7 +31,7 @@ def run(config: RunConfig, folder: Path) -> tuple[Summary, History]:
         Exception: a part of the run failed.
     """
     told = Silent()
-    session = Session.open(config, told)
+    session = Testbed.open(config, told)
     path = folder / f"{config.options.get('bug', 'correct')}-{config.seed}.jsonl"
     workload = workloads.find(config.workload)(config.options)
 

@@ -18,9 +18,9 @@ import pytest
 from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Backend, Node
 from kingslayer.clusters.systems.coordinator.system import Coordinator
+from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.cluster import Cluster
-from kingslayer.harness.subjects.cluster.evidence.recovery import silent_nodes
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.support.real.clock_servers import shows_offset

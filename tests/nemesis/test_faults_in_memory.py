@@ -13,7 +13,7 @@ import pytest
 from kingslayer.api.errors import FaultError, InternalError, UsageError
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.clusters.systems.noop import Noop
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import FAMILIES, Nemesis, family, measure
 from kingslayer.nemesis.grudge import SHAPES, grudge

@@ -6,7 +6,7 @@ import pytest
 
 from kingslayer.api.errors import Definite
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests import virtual_time

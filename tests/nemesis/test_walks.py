@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.judging.reached import SITUATION
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.judging.reached import SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.grudge import grudge
@@ -39,7 +39,7 @@ class NoStatus(Unknown):
 
 def play(store, system="coordinator", **values):
     given = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 40.0, "nemesis": ("quorum-walk",)}
-    return session.run(configure(system, given | values), store, Silent(), has_report=False)
+    return testbeds.run(configure(system, given | values), store, Silent(), has_report=False)
 
 
 def counts(result):
@@ -158,7 +158,7 @@ def test_a_stored_walk_replays(walked, tmp_path, suffix):
     path = walked.folder.path / "schedule.json"
     if suffix == ".toml":
         (path := tmp_path / "walk.toml").write_text("".join(map(fault_table, walked.record.schedule.steps)))
-    again = session.run(replace(walked.record.config, schedule=str(path)), tmp_path, Silent(), has_report=False)
+    again = testbeds.run(replace(walked.record.config, schedule=str(path)), tmp_path, Silent(), has_report=False)
     assert again.summary.ops == walked.summary.ops
 
 

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 import kingslayer
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.night.plan import Night, series_of
+from kingslayer.harness.bugs.cases import read_case
 from kingslayer.harness.cli import run
-from kingslayer.harness.findings.cases import read_case
-from kingslayer.harness.subjects.cluster.configure import read_options
+from kingslayer.harness.cluster.configure import read_options
+from kingslayer.harness.session.sources.night_file import Night, series_of
 from kingslayer.options.config import OPTIONS, RunConfig
 from tests.regression_cases import written
 

@@ -8,8 +8,8 @@ import pytest
 from kingslayer import Features, Indefinite, NodeStatus
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.keyspace import REVISIONS
 from kingslayer.primitives.log import LOG_OFFSETS
@@ -107,7 +107,7 @@ def named(system):
 
 
 EVIDENCE, REPLICAS = "tests.harness.evidence_systems", "tests.harness.replica_systems"
-FIXED = "tests.harness.subjects.cluster.test_failover:FixedLeader"
+FIXED = "tests.harness.cluster.test_failover:FixedLeader"
 SERVERS = {
     LINEARIZABLE: ("memory", "lost-writes", "none"),
     WATCH_DELIVERY: ("memory", "watch-skips", "none"),
@@ -137,7 +137,7 @@ def state_after_a_run(promise, store, system, options, faults):
     workload = promise.workloads[0] if promise.workloads else "register"
     values = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 100.0, "time_limit": 6.0, "interval": 2.0}
     values |= {"workload": workload, "options": options, "nemesis": () if faults == "none" else (faults,)}
-    summary = session.run(configure(system, values), store, Silent()).summary
+    summary = testbeds.run(configure(system, values), store, Silent()).summary
 
     states = {found.promise: found.state for found in standings([PromiseRun(workload, summary)], {})}
     assert states.keys() <= {*promise_table()}

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.results.promise_grid import promise_grids
-from kingslayer.harness.batch.results.promises import by_change, how_broken
+from kingslayer.harness.session.views.promise_grid import promise_grids
+from kingslayer.harness.session.views.promises import by_change, how_broken
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
 from kingslayer.history.kinds import kinds

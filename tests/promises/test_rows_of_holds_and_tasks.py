@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import RunConfig
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.primitives import tasks
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.election import (
@@ -128,7 +128,7 @@ def states(workload, summary):
 def test_a_broken_server_breaks_its_promise(promise, tmp_path):
     """The results name this very promise."""
     (workload,) = promise.workloads
-    summary = session.run(replace(SERVERS[promise], workload=workload), tmp_path, has_report=False).summary
+    summary = testbeds.run(replace(SERVERS[promise], workload=workload), tmp_path, has_report=False).summary
     assert states(workload, summary).get(promise) is PromiseState.BROKEN, summary.anomalies[:2]
 
 
@@ -146,7 +146,7 @@ def test_the_life_cycles_test_what_a_small_description_allows(form, tmp_path):
     """Any other promise names the change that it needs. Only priorities need the backlog of another run."""
     usual = plain(form, nemesis=())
     config = replace(usual, options=usual.options | {"cycles": "all"}, time_limit_s=5.0, concurrency=20)
-    summary = session.run(config, tmp_path, has_report=False).summary
+    summary = testbeds.run(config, tmp_path, has_report=False).summary
     rows = set(BUILT_IN[FORMS[form][0]].promises) - {tasks.PRIORITIES}
     found = [standing for standing in standings([PromiseRun(config.workload, summary)], {}) if standing.promise in rows]
     assert found

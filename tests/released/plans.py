@@ -10,14 +10,14 @@ class Planned(BaseException):
 def planned(start):
     """Call `start`, and return what its run has planned. Only this function knows the internals."""
     from kingslayer.clusters.backends.docker import DockerBackend
-    from kingslayer.harness.subjects.cluster.session import Session
+    from kingslayer.harness.cluster.testbeds import Testbed
 
     def open_session(config, observer, **_):  # a cluster is planned before anything is installed or started
-        prepared = Session.find(config).prepare(config, observer)
+        prepared = Testbed.find(config).prepare(config, observer)
         raise Planned(prepared.config, prepared.schedule)
 
     with (
-        patch.object(Session, "open", open_session),
+        patch.object(Testbed, "open", open_session),
         patch.object(DockerBackend, "probe", lambda _: None),  # planning needs no engine
     ):
         try:

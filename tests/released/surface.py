@@ -141,10 +141,10 @@ def words():
     """Return all that is public and no name of Python: commands, flags, routes, members of files, and choices."""
     from kingslayer import checkers, nemesis, workloads
     from kingslayer.clusters.systems import SYSTEMS
-    from kingslayer.harness.batch.night import plan
-    from kingslayer.harness.batch.results import results
+    from kingslayer.harness.bugs import known
     from kingslayer.harness.cli.main import cli
-    from kingslayer.harness.findings import known
+    from kingslayer.harness.session import findings as results
+    from kingslayer.harness.session.sources import night_file as plan
     from kingslayer.options.config import RunRecord
 
     files = {"run": RunRecord, "event": kingslayer.Op, "verdict": kingslayer.Summary, "schedule": kingslayer.Schedule}

@@ -94,7 +94,7 @@ def test_unknown_members_survive_triage_and_a_resumed_night(monkeypatch):
     edit("known.toml", 'kind = "internal contradiction"', 'kind = "another"\n# owner = "ann"')
     for name in ("unfinished.json", "runs.jsonl"):
         edit(f"{NIGHT}/{name}", "{", '{"owner": "ann",')
-    monkeypatch.setattr("kingslayer.harness.batch.journal.RunJournal.finish", lambda _: None)
+    monkeypatch.setattr("kingslayer.harness.session.journal.RunJournal.finish", lambda _: None)
     assert kingslayer(f"triage --yes --known known.toml {NIGHT}") == kingslayer(CAMPAIGN) == 0
     for name in ("known.toml", f"{NIGHT}/unfinished.json", f"{NIGHT}/runs.jsonl"):
         assert '"ann"' in Path(name).read_text(), name

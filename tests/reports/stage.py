@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kingslayer.addons.histories import check
+from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.run.store import HISTORY, RUN, VERDICT, RunFolder
 from kingslayer.harness.stored_runs import report
-from kingslayer.harness.subjects.cluster import session
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig, RunRecord
 from tests.harness.silent import Silent
@@ -80,7 +80,7 @@ def simulated(store: Path, bug: str = "", **given: Any) -> RunFolder:
         "rate": 150,
     }
     config = RunConfig(backend="simulated", options={"bug": bug} if bug else {}, **(usual | given))
-    return session.run(config, store, Silent()).folder
+    return testbeds.run(config, store, Silent()).folder
 
 
 def begun(store: Path, name: str, started: str = "20260101T000000.000", **given: Any) -> RunFolder:

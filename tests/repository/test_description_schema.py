@@ -14,7 +14,7 @@ from jsonschema import Draft7Validator
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.cli import manual
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster.registry import find_system
 from tests.repository.test_docs import PAGES, blocks
 from tests.source import ROOT
 

@@ -13,9 +13,9 @@ from kingslayer import Cause, Workers
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.batch.night.plan import Night
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster.registry import find_system
+from kingslayer.harness.session.sources.night_file import Night
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.family import Resource
 from tests.source import ROOT

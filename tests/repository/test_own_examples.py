@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.bugs.cases import read_case
 from tests.source import ROOT
 
 NODES = {"ids": 1, "semaphore": 1, "endings": 1, "recurring": 3}

@@ -9,9 +9,9 @@ from benchmarks.yardstick import locks, tasks
 from benchmarks.yardstick.run import Served, everything, half, outcome
 from kingslayer import Definite, Features, RunConfig, workloads
 from kingslayer.checkers.life_cycles import State
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.trial.run import try_system
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.trial.run import try_system
 from kingslayer.workloads.holds.key import HoldKey
 from kingslayer.workloads.workload import FEATURES
 from tests.harness.evidence_systems import now_s
@@ -261,7 +261,7 @@ def config(service, cycles="all", **options):
 )
 def test_a_mistake_is_found_without_faults(tmp_path, service, plain, kind):
     """Those without `plain` need a key of the description."""
-    summary = session.run(config(service, plain=plain), tmp_path, has_report=False).summary
+    summary = testbeds.run(config(service, plain=plain), tmp_path, has_report=False).summary
     assert kind in {anomaly.kind for anomaly in summary.anomalies}, summary.reasons
 
 
@@ -269,20 +269,20 @@ def test_a_mistake_is_found_without_faults(tmp_path, service, plain, kind):
 @pytest.mark.parametrize("service", [LongLockDelay, SlowReaper])
 def test_a_slow_service_is_valid(tmp_path, service, cycles):
     """A slow service need not declare its pace."""
-    summary = session.run(config(service, cycles, plain="yes"), tmp_path, has_report=False).summary
+    summary = testbeds.run(config(service, cycles, plain="yes"), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
 
 
 @pytest.mark.parametrize("load", [{"rate": 8.0}, {"concurrency": 3}], ids=["rate", "clients"])
 def test_a_small_load_plays_every_cycle(tmp_path, load):
     """Scripts wait for their turn before they begin, and not between their calls."""
-    summary = session.run(replace(config(locks.Service), **load), tmp_path, has_report=False).summary
+    summary = testbeds.run(replace(config(locks.Service), **load), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", summary.reasons
 
 
 def test_a_claim_that_is_returned_again_is_no_former_claim(tmp_path):
     """Its reports are accepted."""
-    summary = session.run(config(SameClaimAgain), tmp_path, has_report=False).summary
+    summary = testbeds.run(config(SameClaimAgain), tmp_path, has_report=False).summary
     assert not [each for each in summary.anomalies if each.kind.startswith("stale")]
 
 
@@ -300,7 +300,7 @@ def test_a_claim_that_is_returned_again_is_no_former_claim(tmp_path):
 )
 def test_a_promise_without_its_key_accuses_nobody(tmp_path, service):
     """The same services are invalid with it."""
-    assert session.run(config(service, plain="yes"), tmp_path, has_report=False).summary.verdict == "valid"
+    assert testbeds.run(config(service, plain="yes"), tmp_path, has_report=False).summary.verdict == "valid"
 
 
 @pytest.mark.parametrize("faults", [(), pytest.param(("kill", "pause", "partition"), marks=pytest.mark.slow)])
@@ -311,7 +311,7 @@ def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
     """Without faults, a missing one would make the run unknown."""
     usual = of_form(form, nemesis=faults)
     options = {"options": usual.options | {"cycles": "all"}, "time_limit_s": 10.0 if faults else 3.0, "rate": 40.0}
-    summary = session.run(replace(usual, **options), tmp_path, has_report=False).summary
+    summary = testbeds.run(replace(usual, **options), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons)
     assert any(check.name.startswith("life cycle: ") for check in summary.checks)
 
@@ -332,13 +332,13 @@ def test_a_sweep_that_a_stall_has_spoilt_is_repeated(tmp_path, monkeypatch, repe
     if not repeats:
         monkeypatch.setattr(HoldKey, "_is_too_late", lambda *_: False)
     stalling = replace(config(OldTimerFrees, keys="2"), system=f"{__name__}:Stalls", op_timeout_s=5.0)
-    summary = session.run(stalling, tmp_path, has_report=False).summary
+    summary = testbeds.run(stalling, tmp_path, has_report=False).summary
     assert any(each.key.startswith("cycle") for each in summary.anomalies) == repeats
 
 
 def test_the_report_tells_the_story_of_the_key(tmp_path):
     """The former holder's late release is no part of the proof. Neither is the line in the log."""
-    result = session.run(config(OldTimerFrees), tmp_path)
+    result = testbeds.run(config(OldTimerFrees), tmp_path)
     page = (tmp_path / "latest/report.html").read_text()
     anomaly = next(each for each in result.summary.anomalies if each.kind == "double grant")
     on_key = [each for each in result.history.operations(["release"]) if each.invocation.key == anomaly.key]
@@ -377,11 +377,11 @@ def test_a_few_clients_contend_in_a_short_run(tmp_path, workload, clients, seed)
         time_limit_s=3.0,
         seed=seed,
     )
-    summary = session.run(short, tmp_path, has_report=False).summary
+    summary = testbeds.run(short, tmp_path, has_report=False).summary
     assert summary.verdict == "valid", summary.reasons
 
 
 def test_a_read_may_see_an_attach_of_the_same_instant(tmp_path):
     """The system `memory` answers in no time at all."""
     given = replace(config(locks.Service), system="memory", workload="lease", options={"cycles": "all"}, rate=100.0)
-    assert session.run(given, tmp_path, has_report=False).summary.verdict == "valid"
+    assert testbeds.run(given, tmp_path, has_report=False).summary.verdict == "valid"

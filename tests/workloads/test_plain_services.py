@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import Features, Indefinite, RunConfig
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.judging.criteria import criteria
+from kingslayer.harness.cluster.trial.run import try_system
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.run.worker import BACK_OFF_MAX_S
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.judging.criteria import criteria
-from kingslayer.harness.trial.run import try_system
 from kingslayer.primitives.lock import LOCK_RELEASE
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.harness.evidence_systems import now_s
@@ -37,7 +37,7 @@ def config(form, mistake="", nemesis=("kill", "pause", "partition"), seed=1):
 @pytest.mark.parametrize("form", FORMS)
 def test_a_correct_service_is_valid(tmp_path, form, seed):
     """The stored run is enough to judge it again."""
-    summary = session.run(config(form, seed=seed), tmp_path, has_report=False).summary
+    summary = testbeds.run(config(form, seed=seed), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", (summary.anomalies[:1], summary.reasons, summary.error)
     stored = RunFolder(tmp_path / "latest")
     assert judge(stored.history(), criteria(stored.record()).checkers()).checks == summary.checks
@@ -82,13 +82,13 @@ def test_a_correct_service_is_valid(tmp_path, form, seed):
 )
 def test_a_mistake_is_found(tmp_path, form, mistake, kind):
     """The report draws its proof."""
-    summary = session.run(config(form, mistake, ("kill",) * (mistake == "forgets")), tmp_path).summary
+    summary = testbeds.run(config(form, mistake, ("kill",) * (mistake == "forgets")), tmp_path).summary
     assert kind in {anomaly.kind for anomaly in summary.anomalies}, summary.reasons
 
 
 def test_the_verdict_says_what_did_not_apply(tmp_path):
     """The verdict names the parts that the service lacks, and no other."""
-    summary = session.run(config("visibility timeout", nemesis=()), tmp_path, has_report=False).summary
+    summary = testbeds.run(config("visibility timeout", nemesis=()), tmp_path, has_report=False).summary
     names = {check.name for check in summary.checks if check.result == "not applicable"}
     assert names >= {"status", "epochs", "owner_check", "steal"}
     assert names.isdisjoint({"fail", "heartbeat", "timeouts"})
@@ -123,7 +123,7 @@ class Failing(Plain):
 def broken(tmp_path_factory):
     """Return a run of a service that answers each request with an error from its third second on."""
     given = replace(config("tokens", nemesis=()), system=f"{__name__}:Failing", time_limit_s=4.0)
-    return session.run(given, tmp_path_factory.mktemp("broken"), has_report=False)
+    return testbeds.run(given, tmp_path_factory.mktemp("broken"), has_report=False)
 
 
 def test_clients_pause_between_errors_in_the_last_phase(broken):
@@ -143,7 +143,7 @@ def test_a_call_that_a_client_no_longer_sends_does_not_prolong_the_last_phase(br
 def test_a_lock_delay_does_not_turn_expiries_into_releases(tmp_path, monkeypatch, mistake, has_held):
     """The delay may hide the release of a correct server, too, so a session does not fail for lack of evidence."""
     monkeypatch.setitem(FORMS, "fixed lock", ("lock", Features(has=["try_acquire", "extend"], lock_delay_s=3)))
-    summary = session.run(config("fixed lock", mistake, nemesis=()), tmp_path, has_report=False).summary
+    summary = testbeds.run(config("fixed lock", mistake, nemesis=()), tmp_path, has_report=False).summary
     (release,) = (found for found in standings([PromiseRun("lock", summary)], {}) if found.promise is LOCK_RELEASE)
     assert summary.verdict in ("valid", "invalid")
     assert (release.state is PromiseState.HELD, "lock_delay_s" in release.obstacle) == (has_held, True)

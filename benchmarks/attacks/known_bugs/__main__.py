@@ -16,8 +16,8 @@ from benchmarks.attacks.known_bugs import examples
 from benchmarks.attacks.known_bugs.rows import read_rows
 from benchmarks.attacks.known_bugs.searches import Searches, first_fit, minutes_of
 from kingslayer.api.errors import HarnessError
-from kingslayer.harness.batch.outcome import is_judged
-from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.session.outcome import is_judged
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from tests.source import ROOT
 
 FOUND, ACCUSED, NOT_RUN = "found", "ACCUSED", "not run"

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.harness.findings.published import explanation
-from kingslayer.harness.findings.signatures import Signature, has_tag, tags_before
+from kingslayer.harness.bugs.published import explanation
+from kingslayer.harness.bugs.signatures import Signature, has_tag, tags_before
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.settings_files import read_toml
 

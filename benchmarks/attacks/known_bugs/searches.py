@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from kingslayer.harness.batch.driver import drive
-from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
-from kingslayer.harness.batch.hunt.search import search
-from kingslayer.harness.batch.journal import open_journal
-from kingslayer.harness.batch.place import ExecutorConfig
+from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.run.store import SCHEDULE
-from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
+from kingslayer.harness.session.hunt.search import search
+from kingslayer.harness.session.journal import open_journal
+from kingslayer.harness.session.pool.driver import drive
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.nemesis.schedule import file
 from kingslayer.text.quoting import file_name
 

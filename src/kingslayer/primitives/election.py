@@ -126,8 +126,8 @@ ELECTION: Final = BuiltIn(
     workloads={"election": Code("kingslayer.workloads.holds.election:ElectionWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_election"),
-        trial=Code("kingslayer.harness.trial.facets:try_election"),
-        changes=Code("kingslayer.harness.trial.changes:OF_ELECTION"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_election"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_ELECTION"),
         channel=Code("kingslayer.clusters.systems.described.http_client:ElectionChannel"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_ELECTION"),
     ),

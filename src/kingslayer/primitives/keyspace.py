@@ -30,8 +30,8 @@ KEYSPACE: Final = BuiltIn(
     workloads={"keyspace": Code("kingslayer.workloads.data.keyspace:KeyspaceWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_keyspace"),
-        trial=Code("kingslayer.harness.trial.facets:try_keyspace"),
-        changes=Code("kingslayer.harness.trial.changes:OF_KEYSPACE"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_keyspace"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_KEYSPACE"),
     ),
     rank=3,
     traits=[Trait.VALUES],

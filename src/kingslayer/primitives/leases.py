@@ -64,8 +64,8 @@ LEASES: Final = BuiltIn(
     workloads={"lease": Code("kingslayer.workloads.holds.lease:LeaseWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_lease"),
-        trial=Code("kingslayer.harness.trial.facets:try_leases"),
-        changes=Code("kingslayer.harness.trial.changes:OF_LEASES"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_leases"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_LEASES"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LEASES"),
     ),
     rank=7,

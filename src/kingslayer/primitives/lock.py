@@ -147,8 +147,8 @@ LOCK: Final = BuiltIn(
     workloads={"lock": Code("kingslayer.workloads.holds.lock:LockWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_lock"),
-        trial=Code("kingslayer.harness.trial.facets:try_lock"),
-        changes=Code("kingslayer.harness.trial.changes:OF_LOCK"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_lock"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_LOCK"),
         channel=Code("kingslayer.clusters.systems.described.http_client:LockChannel"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LOCK"),
     ),

@@ -33,8 +33,8 @@ LOG: Final = BuiltIn(
     workloads={"log": Code("kingslayer.workloads.data.log:LogWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_log"),
-        trial=Code("kingslayer.harness.trial.facets:try_log"),
-        changes=Code("kingslayer.harness.trial.changes:OF_LOG"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_log"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_LOG"),
         channel=Code("kingslayer.clusters.systems.described.http_client:LogChannel"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_LOG"),
     ),

@@ -42,7 +42,7 @@ MEMBERSHIP: Final = BuiltIn(
     workloads={"membership": Code("kingslayer.workloads.data.membership:MembershipWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_membership"),
-        trial=Code("kingslayer.harness.trial.facets:try_membership"),
-        changes=Code("kingslayer.harness.trial.changes:OF_MEMBERSHIP"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_membership"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_MEMBERSHIP"),
     ),
 )

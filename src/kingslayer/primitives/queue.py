@@ -47,8 +47,8 @@ QUEUE: Final = BuiltIn(
     workloads={"queue": Code("kingslayer.workloads.data.queue:QueueWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_queue"),
-        trial=Code("kingslayer.harness.trial.facets:try_queue"),
-        changes=Code("kingslayer.harness.trial.changes:OF_QUEUE"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_queue"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_QUEUE"),
         channel=Code("kingslayer.clusters.systems.described.http_client:QueueChannel"),
     ),
     rank=6,

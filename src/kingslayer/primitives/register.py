@@ -42,8 +42,8 @@ REGISTER: Final = BuiltIn(
     },
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_register"),
-        trial=Code("kingslayer.harness.trial.facets:try_register"),
-        changes=Code("kingslayer.harness.trial.changes:OF_REGISTER"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_register"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_REGISTER"),
         channel=Code("kingslayer.clusters.systems.described.http_client:RegisterChannel"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_REGISTER"),
     ),

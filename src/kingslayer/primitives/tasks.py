@@ -352,8 +352,8 @@ TASKS: Final = BuiltIn(
     workloads={"task-claim": Code("kingslayer.workloads.tasks.task_claim:TaskClaimWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_tasks"),
-        trial=Code("kingslayer.harness.trial.facets:try_tasks"),
-        changes=Code("kingslayer.harness.trial.changes:OF_TASKS"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_tasks"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_TASKS"),
         channel=Code("kingslayer.clusters.systems.described.http_client:TasksChannel"),
         sharing_probe=Code("kingslayer.clusters.systems.described.shared_state:OF_TASKS"),
     ),

@@ -41,8 +41,8 @@ TRANSACTIONS: Final = BuiltIn(
     },
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_transactions"),
-        trial=Code("kingslayer.harness.trial.facets:try_transactions"),
-        changes=Code("kingslayer.harness.trial.changes:OF_TRANSACTIONS"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_transactions"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_TRANSACTIONS"),
     ),
     rank=2,
     traits=[Trait.VALUES],

@@ -46,7 +46,7 @@ WATCH: Final = BuiltIn(
     workloads={"watch": Code("kingslayer.workloads.data.watch:WatchWorkload")},
     client=ClientCode(
         first_calls=Code("kingslayer.clusters.systems.described.facet_calls:use_watch"),
-        trial=Code("kingslayer.harness.trial.facets:try_watch"),
-        changes=Code("kingslayer.harness.trial.changes:OF_WATCH"),
+        trial=Code("kingslayer.harness.cluster.trial.facets:try_watch"),
+        changes=Code("kingslayer.harness.cluster.trial.changes:OF_WATCH"),
     ),
 )

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import distributed
 
 from kingslayer.clusters.packages import images
-from kingslayer.harness.batch.build_inputs import PACKAGE
-from kingslayer.harness.batch.children import ending_with_us
+from kingslayer.harness.session.builds.inputs import PACKAGE
+from kingslayer.harness.session.pool.children import ending_with_us
 from tests.source import ROOT
 from tests.support.real.waiting import until_now
 

@@ -15,13 +15,13 @@ from benchmarks.searches import rough_night
 from kingslayer import RunConfig, UsageError
 from kingslayer.addons.dask import archive
 from kingslayer.api.errors import ClusterError
-from kingslayer.harness.batch.children import COMMAND
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.children import COMMAND
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from tests.addons.dask.dask_fleet import Loopback, loopback
-from tests.harness.batch.test_nothing_lost import LOCKS
-from tests.harness.subjects.cluster.driving.test_progress import fault
+from tests.harness.cluster.driving.test_progress import fault
+from tests.harness.session.test_nothing_lost import LOCKS
 from tests.support.real.waiting import until_now
 from tests.wording import gives
 

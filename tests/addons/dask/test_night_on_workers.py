@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 from tests.addons.dask.dask_fleet import Fleet, fleet, local_scheduler
 from tests.wording import gives
 

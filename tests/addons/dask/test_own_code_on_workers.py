@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 from tests.addons.dask.dask_fleet import local_scheduler
 from tests.source import ROOT
 from tests.support.simulated import own_system

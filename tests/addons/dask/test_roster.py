@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from kingslayer import Cause, RunConfig
 from kingslayer.addons.dask.roster import STRIKES_MAX, WITNESSES, Attempts, DaskRoster, may_be_workers_fault
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history.verdict import Anomaly, Summary
 
 CONFIG = RunConfig(system="memory")

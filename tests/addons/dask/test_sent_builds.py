@@ -9,8 +9,8 @@ import pytest
 from kingslayer import RunConfig, UsageError
 from kingslayer.addons.dask import archive
 from kingslayer.addons.dask.snapshots import Snapshots
-from kingslayer.harness.batch import fingerprints
-from kingslayer.harness.batch.build_inputs import BuildInputs
+from kingslayer.harness.session.builds import fingerprints
+from kingslayer.harness.session.builds.inputs import BuildInputs
 from tests.wording import gives
 
 DESCRIBED = RunConfig(system="db.toml", version="2")

@@ -8,8 +8,8 @@ import pytest
 
 from kingslayer import AnomalyFound, UsageError, Workers
 from kingslayer.addons.libraries.workers_check import planned_runs
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.session import Session
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.testbeds import Testbed
 from tests.addons.libraries import built_in_recipes as built_in
 from tests.addons.libraries.recipes import Counter, FailingCounter, RacyCounter, counter
 from tests.source import ROOT
@@ -107,7 +107,7 @@ def test_the_runs_are_the_suites_scripts_and_then_only_the_users_faults(faults, 
     config = configure(
         "tests.addons.libraries.recipes:locks", {"workload": "session_lock", "seed": 7, "nemesis": faults}
     )
-    runs = [run.config for run in planned_runs(Session.find(config), config, None)]
+    runs = [run.config for run in planned_runs(Testbed.find(config), config, None)]
 
     assert [(run.nemesis, run.options["cycles"]) for run in runs[:2]] == [((), "all"), ((), "races")]
     assert [{*run.nemesis} for run in runs[2:]] == ([{*faults}] if faults else [])

@@ -24,12 +24,12 @@ from kingslayer.addons.libraries.shared.served import server_faults, serving
 from kingslayer.addons.libraries.shared.server import Address
 from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.clusters.agent.processes import thread_states
-from kingslayer.harness.batch.place import ExecutorConfig
-from kingslayer.harness.batch.shrink import run as shrinking
-from kingslayer.harness.batch.shrink.cases import Case
-from kingslayer.harness.batch.shrink.changes import fewer_workers
-from kingslayer.harness.batch.shrink.trials import PoolTrials, TimeBudget
+from kingslayer.harness.bugs.shrink import run as shrinking
+from kingslayer.harness.bugs.shrink.cases import Case
+from kingslayer.harness.bugs.shrink.changes import fewer_workers
+from kingslayer.harness.bugs.shrink.trials import PoolTrials, TimeBudget
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.options.config import RunConfig
 from tests.addons.libraries.served_locks import COMMAND, SERVER, TIMEOUT_S, Lock
 from tests.regression_cases import written

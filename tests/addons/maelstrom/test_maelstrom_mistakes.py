@@ -16,9 +16,9 @@ from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.errors import ContractError, Inconclusive
 from kingslayer.formats import edn
 from kingslayer.formats.edn_atoms import Keyword
-from kingslayer.harness.batch.children import COMMAND
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.pool.children import COMMAND
 from kingslayer.options.config import RunConfig
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.source import ROOT

@@ -22,9 +22,9 @@ from kingslayer.addons.maelstrom.services import services
 from kingslayer.addons.maelstrom.topology import topology
 from kingslayer.addons.maelstrom.workloads import Broadcast, MaelstromWorkload, TxnRwRegister, checkers_for
 from kingslayer.api.errors import AnomalyFound, ContractError, Inconclusive, OpError, UsageError
+from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.stop import Stop
-from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.harness.subjects import kind_of
 from kingslayer.history.op import Call
 from tests.checkers.histories import Did, history
 from tests.source import ROOT

@@ -12,7 +12,7 @@ import pytest
 from kingslayer import AnomalyFound
 from kingslayer.addons.maelstrom.fixture import Maelstrom
 from kingslayer.addons.maelstrom.workloads import WORKLOADS
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.support.real.waiting import until_now
 

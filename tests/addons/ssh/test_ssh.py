@@ -23,7 +23,7 @@ from kingslayer.addons.ssh.machine import clean
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.packages.foreign_image import unpack_image
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.subjects.cluster.reach import LISTENING, ports, unreachable
+from kingslayer.harness.cluster.reach import LISTENING, ports, unreachable
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.addons.ssh.ssh_hosts import docker, ssh_hosts

@@ -12,7 +12,7 @@ from kingslayer.addons.ssh.backend import SshBackend
 from kingslayer.addons.ssh.hosts import Host, read_hosts
 from kingslayer.addons.ssh.look import abilities
 from kingslayer.api.errors import ClusterError, UsageError
-from kingslayer.harness.subjects.cluster.reach import ports
+from kingslayer.harness.cluster.reach import ports
 
 LOOK = """connection 10.0.0.9 50001 10.0.0.1 22
 machine x86_64

@@ -7,7 +7,7 @@ from kingslayer.api.nodes import ServerEnd
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
 from kingslayer.checkers.every_run.server_ends import ServerEnds
-from kingslayer.harness.subjects.cluster.judging.alarms import Alarms
+from kingslayer.harness.cluster.judging.alarms import Alarms
 from kingslayer.history.op import ENDED, LOG
 from tests.checkers.every_run.test_server_ends import with_effect
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, history

@@ -11,7 +11,7 @@ import pytest
 
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.backends.remote_node import RemoteNode
-from kingslayer.harness.subjects.cluster.evidence.node_checks import differences
+from kingslayer.harness.cluster.evidence.node_checks import differences
 from tests.support.real.outside import as_root
 from tests.support.real.waiting import until
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.children import COMMAND
+from kingslayer.harness.session.pool.children import COMMAND
 from tests.wording import gives
 
 pytestmark = [pytest.mark.slow, pytest.mark.real]

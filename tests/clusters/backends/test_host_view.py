@@ -11,7 +11,7 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.backends.host_view import HostView
 from kingslayer.clusters.packages.project import Project
 from kingslayer.clusters.packages.visible_files import OpenFiles, VisibleFiles
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from tests.clusters.systems.described.described import described
 from tests.clusters.systems.described.test_starts import server
 

@@ -12,7 +12,7 @@ import pytest
 
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.api.facets import Register
-from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.cluster.trial import lost_messages
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS, Contract, behind_proxy
 

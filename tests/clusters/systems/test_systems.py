@@ -13,7 +13,7 @@ import pytest
 
 from kingslayer.api.errors import Definite, OpError
 from kingslayer.api.protocols import Backend, Node, NodeStatus
-from kingslayer.harness.subjects.cluster.registry import find_system, split_system
+from kingslayer.harness.cluster.registry import find_system, split_system
 from tests.support.real.judged import judged
 from tests.support.real.waiting import until
 

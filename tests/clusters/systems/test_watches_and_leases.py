@@ -19,9 +19,9 @@ from kingslayer.clusters.systems.coordinator.watch import CoordinatorWatch
 from kingslayer.clusters.systems.etcd import system as etcd_system
 from kingslayer.clusters.systems.etcd.leases import EtcdLeases
 from kingslayer.clusters.systems.etcd.watch import EtcdWatch
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import proxied
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local import local_coordinator, local_etcd
 from tests.support.local.local_node import LocalNode
 

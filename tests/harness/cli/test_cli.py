@@ -21,7 +21,7 @@ from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.harness.cli import output, run
 from kingslayer.harness.cli.main import cli, run_command
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Summary
@@ -277,7 +277,7 @@ def test_a_bug_of_ours_is_exit_5(
     def crash(*_: object) -> None:
         raise bug("oops")
 
-    monkeypatch.setattr(session, "run", crash)
+    monkeypatch.setattr(testbeds, "run", crash)
     said = kingslayer(*RUN, *(["--json"] if as_json else []))
     assert said.code == 5
     assert gives(said.err, "bug", f"{bug.__name__}: oops")
@@ -324,7 +324,7 @@ def test_an_interrupt_is_exit_130(kingslayer: Kingslayer, monkeypatch: pytest.Mo
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(session, "run", interrupt)
+    monkeypatch.setattr(testbeds, "run", interrupt)
     said = kingslayer(*RUN, "--json")
     assert (said.code, json.loads(said.out)["error"]) == (130, "interrupted")
 

@@ -15,12 +15,12 @@ from kingslayer.addons.histories.check import check, export
 from kingslayer.addons.ssh.hosts import read_hosts
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.coordinator.machine.tasks import TaskTable
-from kingslayer.harness.batch.night.plan import Night, read_toml
-from kingslayer.harness.batch.results import formats
-from kingslayer.harness.batch.results.results import Results
-from kingslayer.harness.findings.cases import read_case
-from kingslayer.harness.findings.known import Known, add_known, read_known
-from kingslayer.harness.signals import deadline
+from kingslayer.harness.bugs.cases import read_case
+from kingslayer.harness.bugs.known import Known, add_known, read_known
+from kingslayer.harness.run.signals import deadline
+from kingslayer.harness.session.findings import Results
+from kingslayer.harness.session.sources.night_file import Night, read_toml
+from kingslayer.harness.session.views import files as formats
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
 from kingslayer.nemesis.schedule import file, language, overlap

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.api.errors import ClusterError
-from kingslayer.harness.batch.campaign import Row, show
 from kingslayer.harness.cli.main import run_command
+from kingslayer.harness.session.campaign import Row, show
 from kingslayer.history.op import Op
 from kingslayer.text import terminal
 from kingslayer.text.printable import visible

@@ -9,8 +9,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from kingslayer.harness.batch.sessions import formats
 from kingslayer.harness.plugin.downloads import Downloads
+from kingslayer.harness.session.views import terminal as formats
 from tests.harness.plugin.test_manners import BUG, MEMORY, REGISTER, SUITE
 from tests.wording import gives
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from kingslayer.checkers.every_run.crashes import Crash
-from kingslayer.harness.findings.bug import AnomalyTraits
+from kingslayer.harness.bugs.bug import AnomalyTraits
 from kingslayer.harness.plugin.expected import advice_for, is_expected
 
 IN_APPEND = AnomalyTraits("cluster.no_crash", "panic", crash=Crash("KeyError: #"), place="log.py:append")

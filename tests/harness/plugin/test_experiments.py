@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.shrink.failure import read_failure
+from kingslayer.harness.bugs.shrink.failure import read_failure
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.stored_runs import check_run
 

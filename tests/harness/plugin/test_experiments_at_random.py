@@ -13,8 +13,8 @@ import pytest
 from kingslayer import Task, UsageError
 from kingslayer.api.facets import Compare, Put
 from kingslayer.api.features import FULL
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.plugin.experiments import RunExperiment
-from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.workloads.data.log import LogWorkload
 from kingslayer.workloads.requests.base import Memory, Sent
 from kingslayer.workloads.requests.data import LogRequests

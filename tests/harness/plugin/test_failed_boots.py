@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch import triage
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
-from tests.harness.subjects.cluster.test_boot_crashes import ASSERTION, SYSTEM, Fragile, ends_with
+from kingslayer.harness.session import triage
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import Overview
+from tests.harness.cluster.test_boot_crashes import ASSERTION, SYSTEM, Fragile, ends_with
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow

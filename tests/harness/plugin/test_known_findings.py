@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from kingslayer import workloads
 from kingslayer.checkers.every_run.divergence import Divergence
+from kingslayer.harness.bugs import published
+from kingslayer.harness.bugs.published import Published, explanation, why_unpromised
 from kingslayer.harness.cli.findings import triage
-from kingslayer.harness.findings import published
-from kingslayer.harness.findings.published import Published, explanation, why_unpromised
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.registry import find_system
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Anomaly
 from kingslayer.options.config import RunConfig
@@ -30,7 +30,7 @@ ETCD = RunConfig(system="etcd", version="3.5.30", workload="lease")
 def paused(tmp_path_factory):
     """A history with one pause of the leader, which begins after the first event and before the last one."""
     config = RunConfig(system="memory", nemesis=("pause",), nodes=1, time_limit_s=2, rate=30)
-    return session.run(config, tmp_path_factory.mktemp("store"), has_report=False).history
+    return testbeds.run(config, tmp_path_factory.mktemp("store"), has_report=False).history
 
 
 @pytest.mark.parametrize(

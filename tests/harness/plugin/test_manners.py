@@ -8,11 +8,11 @@ from xml.etree import ElementTree
 
 import pytest
 
-from kingslayer.harness.batch.suite.mixes import CORE_FAMILIES
-from kingslayer.harness.batch.suite.selection import BEST_FIRST
+from kingslayer.harness.cluster.judging import reached
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.text import runs_of
-from kingslayer.harness.subjects.cluster.judging import reached
+from kingslayer.harness.session.suite.mixes import CORE_FAMILIES
+from kingslayer.harness.session.suite.selection import BEST_FIRST
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
 from tests.core_workloads import CORE_WORKLOADS

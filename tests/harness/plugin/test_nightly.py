@@ -15,16 +15,16 @@ import distributed  # noqa: F401 (it replaces a finder in sys.meta_path, which a
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.batch import batch, triage
-from kingslayer.harness.batch.journal import RunJournal, open_journal
-from kingslayer.harness.batch.night.run import run_night
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import PREFIX, newest_session, read_record
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import Found, read_case
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import Found, read_case
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
+from kingslayer.harness.session import batch, triage
+from kingslayer.harness.session.journal import RunJournal, open_journal
+from kingslayer.harness.session.night.run import run_night
+from kingslayer.harness.session.record import PREFIX, newest_session, read_record
+from kingslayer.harness.session.result import Overview
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.addons.dask.dask_fleet import loopback
@@ -45,7 +45,7 @@ ALL_KNOWN = f'[[finding]]\nsystem = "{SYSTEM}"\nversion = "*"\nbug = {{ promises
 NOW_S = RunJournal.now_s
 KILLER = """
 import os
-from kingslayer.harness.batch.journal import RunJournal
+from kingslayer.harness.session.journal import RunJournal
 
 def add(journal, *args, add=RunJournal.add, **keywords):
     add(journal, *args, **keywords)
@@ -56,7 +56,7 @@ RunJournal.add = add
 """
 KILLER_AT_A_WRITE = """
 import itertools, os, sys
-from kingslayer.harness.batch.journal import RunJournal
+from kingslayer.harness.session.journal import RunJournal
 
 writes = itertools.count(1)
 

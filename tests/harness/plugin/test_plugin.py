@@ -21,7 +21,7 @@ HEAVY = (
     "docker",
     "grpc",
     "click",
-    "kingslayer.harness.subjects.cluster.session",
+    "kingslayer.harness.cluster.testbeds",
     "kingslayer.history.history",
 )
 MEMORY = ("--cluster=3", "--cluster-system=memory", "--cluster-seed=7", "-Werror")

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.triage import new_findings
-from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.bugs.cases import read_case
+from kingslayer.harness.session.triage import new_findings
 from tests.source import ROOT
 from tests.wording import gives
 

@@ -9,13 +9,13 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.night.run import run_night
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import mark_known, read_case
+from kingslayer.harness.bugs.checkout import portable
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import mark_known, read_case
-from kingslayer.harness.findings.checkout import portable
+from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.session.night.run import run_night
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
 from tests.regression_cases import DOUBLE_GRANT, written
@@ -125,7 +125,7 @@ def test_a_known_bug_is_absent_only_from_runs_that_could_show_it(workload, absen
 
 def test_the_replay_of_a_run_cannot_prove_a_fix():
     """The run comes from an artifact, and the replay tests the present build."""
-    run = shutil.move(session.run(RUN, Path("elsewhere")).folder.path, "downloaded")
+    run = shutil.move(testbeds.run(RUN, Path("elsewhere")).folder.path, "downloaded")
     assert kingslayer("replay", run)[0] == 1
     build()
     code, said = kingslayer("replay", run)
@@ -143,7 +143,7 @@ def test_a_case_that_cannot_be_judged_neither_passes_nor_blames_a_commit(pyteste
 
 def test_triage_shrinks_the_bug_of_a_script_and_says_what_it_excuses():
     build("lock-foreign-release")
-    run = session.run(replace(RUN, workload="lock", rate=50.0, options={"cycles": "all"}), Path("store")).folder.path
+    run = testbeds.run(replace(RUN, workload="lock", rate=50.0, options={"cycles": "all"}), Path("store")).folder.path
     _, said = kingslayer("triage", "--yes", "--ticket", "T-1", run)
     marked = [*map(read_case, Path("regressions").iterdir())]
     assert {(case.known, bool(case.script), case.bug.requests) for case in marked} == {("T-1", True, ("late release",))}
@@ -175,7 +175,7 @@ def test_a_life_cycle_that_was_not_played_proves_no_fix():
 
 def test_a_store_from_an_artifact_takes_further_runs():
     """The archiver has followed the link `latest`, so it is a folder."""
-    session.run(RUN, Path("uploaded"), has_report=False)
+    testbeds.run(RUN, Path("uploaded"), has_report=False)
     shutil.copytree("uploaded", "store")
     assert kingslayer("replay", "store/latest")[0] == 1
     assert len([*Path("store").glob("memory-*/*")]) == 2

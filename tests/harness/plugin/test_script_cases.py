@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from benchmarks.generated import recoveries
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.shrink.run import shrink_script
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import check_script, read_case
-from kingslayer.harness.replays.repeating import until_decided
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import check_script, read_case
+from kingslayer.harness.bugs.replay.repeating import until_decided
+from kingslayer.harness.bugs.shrink.run import shrink_script
+from kingslayer.harness.cluster import testbeds
 from kingslayer.history.scripts import played_scripts
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import RunConfig
@@ -47,7 +47,7 @@ def written(steps, run=MEMORY, rest=""):
 
 
 def played(steps, run=MEMORY):
-    return session.run(read_case(written(steps, run)).config, STORE, has_report=False)
+    return testbeds.run(read_case(written(steps, run)).config, STORE, has_report=False)
 
 
 def forgetting(mistake, **changes):
@@ -185,7 +185,7 @@ def test_a_script_loses_its_needless_steps_and_then_proves_the_fix():
 
 def test_a_bug_outside_of_scripts_has_no_script_to_shrink():
     config = RunConfig(**MEMORY, time_limit_s=2, options={"bug": "stale-reads"})
-    run = session.run(config, STORE, has_report=False)
+    run = testbeds.run(config, STORE, has_report=False)
     assert shrink_script(run.folder.path, CASES, print, bug=Bug()) is None
 
 
@@ -193,7 +193,7 @@ def test_a_bug_outside_of_scripts_has_no_script_to_shrink():
 def test_a_script_that_leaves_a_part_of_the_proof_to_the_usual_load_is_shrunk_last():
     """The load completes the tasks of scripts, too. So a script without `complete` can meet this bug by luck."""
     mistake = "tasks: reopens completed tasks at a restart"
-    run = session.run(recoveries.config(mistake, recoveries.wrong_servers()[mistake]), STORE, has_report=False)
+    run = testbeds.run(recoveries.config(mistake, recoveries.wrong_servers()[mistake]), STORE, has_report=False)
     lines = []
     shrink_script(run.folder.path, CASES, lines.append, bug=Bug(promises=("tasks.final_completion",)))
     assert "complete" in next(line for line in lines if line.startswith("shrinking its script"))

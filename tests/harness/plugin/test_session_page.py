@@ -8,18 +8,18 @@ from urllib.parse import unquote
 import pytest
 
 from kingslayer.api.errors import HistoryError, UsageError
-from kingslayer.harness.batch.results import promises
-from kingslayer.harness.batch.results.formats import page_of
-from kingslayer.harness.batch.results.results import FoundBug, Results
-from kingslayer.harness.batch.sessions import formats
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
-from kingslayer.harness.batch.suite import scope
-from kingslayer.harness.findings import published
+from kingslayer.harness.bugs import published
+from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.plugin import summary
 from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.session.findings import FoundBug, Results
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.suite import scope
+from kingslayer.harness.session.views import promises
+from kingslayer.harness.session.views import terminal as formats
+from kingslayer.harness.session.views.files import page_of
 from kingslayer.primitives.catalog import BUILT_IN
 
 pytestmark = pytest.mark.slow
@@ -173,7 +173,7 @@ def test_a_published_finding_is_shown_as_known(pytester, monkeypatch):
 
 def test_both_attempts_of_a_missed_scenario_are_shown(pytester, monkeypatch):
     """Its faults are not evidence, and even an anomaly does not make it a played scenario."""
-    monkeypatch.setattr("kingslayer.harness.subjects.cluster.judging.reached.Reached._complete", lambda *_: {})
+    monkeypatch.setattr("kingslayer.harness.cluster.judging.reached.Reached._complete", lambda *_: {})
     pytester.runpytest(*MEMORY, "-k", "leader-wakes-alone-register")
     assert (status(), grid()) == (("unknown", "nothing tested"), {"leader-wakes-alone": ["2 missed"]})
     assert len(links()) == 2

@@ -5,10 +5,10 @@ from html import unescape
 
 import pytest
 
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.judging.promised import NOT_WITH_BUILT_IN
+from kingslayer.harness.cluster.trial.run import promised
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.judging.promised import NOT_WITH_BUILT_IN
-from kingslayer.harness.trial.run import promised
 from kingslayer.primitives.lock import LOCK_EXCLUSION
 from kingslayer.primitives.register import LINEARIZABLE
 from kingslayer.promises import cluster
@@ -32,7 +32,7 @@ class Registers(Memory):
 """
 MISSES_THE_FAILOVER = """
 import pytest
-from kingslayer.harness.subjects.cluster.judging.reached import Reached
+from kingslayer.harness.cluster.judging.reached import Reached
 
 @pytest.fixture(autouse=True)
 def miss(monkeypatch):

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
-from kingslayer.harness.batch.sessions.situations import situation_rows
-from kingslayer.harness.batch.suite.entry import LEFT, UNFIT
-from kingslayer.harness.batch.suite.selection import FREE_PLACES_MIN
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.suite.entry import LEFT, UNFIT
+from kingslayer.harness.session.suite.selection import FREE_PLACES_MIN
+from kingslayer.harness.session.views.situations import situation_rows
 from kingslayer.promises.situations import skewed_failovers
 from tests.core_workloads import CORE_WORKLOADS
 

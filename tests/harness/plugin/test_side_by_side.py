@@ -14,9 +14,9 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.suite.entry import Function, SuiteTest
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
 from kingslayer.harness.plugin.side_by_side import SideBySide
+from kingslayer.harness.session.suite.entry import Function, SuiteTest
+from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 from tests.clusters.systems.described.test_plain_servers import described

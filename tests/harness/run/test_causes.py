@@ -12,9 +12,9 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import info_of, misspellings, require_facts_in_info
 from kingslayer.clusters.systems.memory.system import Memory
 from kingslayer.harness.cli import main
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.subject import ClusterSubject
 from kingslayer.options.config import RunConfig
 from tests.harness.run.test_judge import INVALID, UNKNOWN, VALID, Crashes, history
 from tests.wording import gives
@@ -74,7 +74,7 @@ def test_a_stored_run_keeps_the_cause_of_its_failure(tmp_path, monkeypatch):
 
     monkeypatch.setattr(ClusterSubject, "finish", finish)
     with pytest.raises(ZeroDivisionError):
-        session.run(RunConfig(system="memory", time_limit_s=1), tmp_path, has_report=False)
+        testbeds.run(RunConfig(system="memory", time_limit_s=1), tmp_path, has_report=False)
     assert check(tmp_path / "latest", "", None, print)[0].cause is Cause.HARNESS_FAILED
 
 
@@ -94,7 +94,7 @@ def test_a_misspelt_fact_is_not_ignored_in_silence(tmp_path):
     with pytest.raises(TypeError, match="failover_sec"):
         SystemInfo(failover_sec=3)
     warnings = []
-    session.Session.open(RunConfig(system=f"{__name__}:Misspelt"), Quiet(warnings.append))
+    testbeds.Testbed.open(RunConfig(system=f"{__name__}:Misspelt"), Quiet(warnings.append))
     assert [("failover_sec" in each, "failover_s=" in each) for each in warnings] == [(True, True)]
     assert misspellings(Memory()) == {}
 
@@ -145,11 +145,11 @@ class HasOptions(Memory):
 
 def test_the_refusal_comes_before_that_of_an_option_and_keeps_the_inherited_facts():
     with pytest.raises(UsageError) as caught:
-        session.Session.open(RunConfig(system=f"{__name__}:HasOptions", options={"mode": "a"}), Quiet(pytest.fail))
+        testbeds.Testbed.open(RunConfig(system=f"{__name__}:HasOptions", options={"mode": "a"}), Quiet(pytest.fail))
     assert gives(caught.value.hint, "replace(Memory.info,", "options=", "failover_s=")
 
 
 def test_an_instance_may_keep_its_options_but_no_fact():
-    session.Session.open(RunConfig(system=f"{__name__}:KeepsOptions"), Quiet(pytest.fail))
+    testbeds.Testbed.open(RunConfig(system=f"{__name__}:KeepsOptions"), Quiet(pytest.fail))
     with pytest.raises(UsageError, match="failover_s"):
-        session.Session.open(RunConfig(system=f"{__name__}:SetsFailover"), Quiet(pytest.fail))
+        testbeds.Testbed.open(RunConfig(system=f"{__name__}:SetsFailover"), Quiet(pytest.fail))

@@ -12,13 +12,13 @@ from kingslayer import Cause, History
 from kingslayer.addons.histories.check import check
 from kingslayer.addons.histories.check import check as check_files
 from kingslayer.checkers.every_run.log_patterns import Searched
+from kingslayer.harness.cluster.evidence import antithesis, logs
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.stored_runs import report_text
-from kingslayer.harness.subjects.cluster.evidence import antithesis, logs
-from kingslayer.harness.subjects.criteria import criteria_of
+from kingslayer.harness.subjects import criteria_of
 from kingslayer.reports.text import explain
+from tests.harness.cluster.driving.test_progress import fault, kinds, run
 from tests.harness.evidence_systems import Chatty, Memory
-from tests.harness.subjects.cluster.driving.test_progress import fault, kinds, run
 from tests.source import ROOT
 
 WORKLOADS = ("register", "lock", "election", "task-claim")

@@ -179,7 +179,7 @@ def test_a_run_in_which_nothing_succeeds_is_an_error(
     tmp_path: Path, outcome: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing was seen to be wrong, because nothing was seen."""
-    monkeypatch.setattr("kingslayer.harness.subjects.cluster.workload_subject.FINAL_S", 0.2)
+    monkeypatch.setattr("kingslayer.harness.cluster.workload_subject.FINAL_S", 0.2)
     monkeypatch.setattr("kingslayer.workloads.data.register.STUCK_S", 0.2)
     result = run_one(config(time_limit_s=0.5), tmp_path, Broken(outcome))
     assert result.summary.verdict == "error"

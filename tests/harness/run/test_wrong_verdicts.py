@@ -11,9 +11,9 @@ from kingslayer.history.causes import Cause, gravest
 from kingslayer.history.takeovers import reigns_in
 from tests import virtual_time
 from tests.checkers.histories import SECOND_NS, history, status
+from tests.harness.cluster.driving import test_progress
+from tests.harness.cluster.driving.test_progress import fault, kinds
 from tests.harness.evidence_systems import HangsInChange, Intercepted, Memory, now_s
-from tests.harness.subjects.cluster.driving import test_progress
-from tests.harness.subjects.cluster.driving.test_progress import fault, kinds
 
 pytestmark = pytest.mark.slow
 

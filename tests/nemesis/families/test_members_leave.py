@@ -11,7 +11,7 @@ import pytest
 from kingslayer.api.protocols import Backend, Node
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.support.real.waiting import until

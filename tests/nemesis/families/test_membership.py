@@ -16,7 +16,7 @@ from kingslayer.api.errors import ClusterError, Definite, FaultError, UsageError
 from kingslayer.api.member_changes import RemovalRefused
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis, family, measure
 from kingslayer.nemesis.families import membership

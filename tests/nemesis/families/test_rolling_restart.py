@@ -6,7 +6,7 @@ import pytest
 
 from kingslayer.api.errors import FaultError, UsageError
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.nemesis import family
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.faults import fault_text

@@ -16,7 +16,7 @@ import pytest
 from kingslayer.api.errors import FaultError
 from kingslayer.api.protocols import Backend, Node
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from kingslayer.nemesis.families import clock

@@ -10,11 +10,11 @@ from click.testing import CliRunner
 
 from kingslayer import UsageError
 from kingslayer.api.capabilities import actions_of
+from kingslayer.harness.bugs.cases import read_case
+from kingslayer.harness.bugs.named_code import require_named
 from kingslayer.harness.cli.lists import nemeses
-from kingslayer.harness.findings.cases import read_case
-from kingslayer.harness.findings.named_code import require_named
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.registry import find_faults, system_of
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.registry import find_faults, system_of
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.schedule.run_plan import expand, plan_run
 from kingslayer.options.config import RunConfig

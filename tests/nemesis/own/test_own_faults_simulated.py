@@ -11,10 +11,10 @@ import pytest
 
 import kingslayer
 from kingslayer import RunConfig, UsageError
-from kingslayer.harness.batch.shrink.failure import read_failure
-from kingslayer.harness.findings.named_code import load_named
+from kingslayer.harness.bugs.named_code import load_named
+from kingslayer.harness.bugs.shrink.failure import read_failure
+from kingslayer.harness.cluster.own_faults import FILES
 from kingslayer.harness.stored_runs import check_run
-from kingslayer.harness.subjects.cluster.own_faults import FILES
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import expand
 from tests.clusters.systems.described.test_described import kingslayer as command

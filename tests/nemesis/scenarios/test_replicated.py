@@ -9,9 +9,9 @@ from time import perf_counter
 
 import pytest
 
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
 from kingslayer.promises.cluster import FAILOVER
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from kingslayer.workloads.padding import padded
@@ -108,7 +108,7 @@ def test_a_callback_of_the_garbage_collector_may_read_the_real_clock(tmp_path, m
     monkeypatch.setattr("kingslayer.clusters.backends.simulated.calls.COLLECT_EVERY", 50)
     gc.callbacks.append(lambda *_: times.append(perf_counter()))
     try:
-        result = session.run(configure("tests.support.generated.replicated:Lock", options), tmp_path, has_report=False)
+        result = testbeds.run(configure("tests.support.generated.replicated:Lock", options), tmp_path, has_report=False)
     finally:
         gc.callbacks.pop()
     assert times

@@ -1,8 +1,8 @@
 """Scenarios choose their workloads by the traits of primitives."""
 
 from kingslayer import workloads
-from kingslayer.harness.subjects.cluster.driving.scenario import workloads_of
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster.driving.scenario import workloads_of
+from kingslayer.harness.cluster.registry import find_system
 from kingslayer.nemesis.scenarios import FILES, shipped
 from kingslayer.nemesis.scenarios.traits import ranked
 from kingslayer.primitives.operation import Operation

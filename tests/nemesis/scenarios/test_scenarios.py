@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.batch.children import COMMAND
-from kingslayer.harness.batch.suite.planned_run import RATE
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.session.pool.children import COMMAND
+from kingslayer.harness.session.suite.planned_run import RATE
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
 from tests.harness.silent import Silent
@@ -38,7 +38,7 @@ params = {{ nodes = ["{}"] }}
 
 def play(store, name, bug="none", **values):
     given = {"backend": "simulated", "nodes": 3, "seed": 1, "time_limit": 1.0, "rate": 100.0, "options": {"bug": bug}}
-    return session.run(configure("coordinator", given | {"nemesis": (str(name),)} | values), store, Silent())
+    return testbeds.run(configure("coordinator", given | {"nemesis": (str(name),)} | values), store, Silent())
 
 
 @pytest.mark.parametrize("name", [name for name in scenarios.FILES if name not in REAL_ONLY + OF_SERVICES])
@@ -86,11 +86,11 @@ def test_a_successor_that_writes_once_finds_a_vote_for_a_stale_log(tmp_path):
 def test_a_dense_run_has_its_episodes_and_can_be_replayed(tmp_path):
     """Without a time limit, the scenario gives their number. The stored schedule has the same faults."""
     given = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 30.0, "nemesis": ("dense",)}
-    first = session.run(configure("coordinator", given), tmp_path, Silent())
+    first = testbeds.run(configure("coordinator", given), tmp_path, Silent())
     stored = replace(first.record.config, schedule=str(first.folder.path / "schedule.json"))
     assert first.record.schedule.steps[-1].episode == scenarios.shipped("dense").facts.episodes
     assert sum(fault.verified for fault in first.history.faults) / first.history.faults[-1].end_ns * 60e9 >= 100
-    assert session.run(stored, tmp_path, Silent()).summary.ops == first.summary.ops
+    assert testbeds.run(stored, tmp_path, Silent()).summary.ops == first.summary.ops
 
 
 def test_a_fault_with_a_fixed_end_is_healed_in_step_with_the_others(tmp_path):
@@ -115,9 +115,9 @@ def test_each_episode_hits_the_node_that_leads_when_it_begins(tmp_path):
 def test_a_seed_repeats_a_scenario_with_its_measured_times(tmp_path):
     """The stored configuration has the times that the run has learnt, and gives the same run again."""
     first = play(tmp_path, "leader-wakes-alone")
-    again = session.run(first.record.config, tmp_path, Silent())
+    again = testbeds.run(first.record.config, tmp_path, Silent())
     stored = replace(first.record.config, schedule=str(first.folder.path / "schedule.json"))
-    assert session.run(stored, tmp_path, Silent()).summary.ops == first.summary.ops
+    assert testbeds.run(stored, tmp_path, Silent()).summary.ops == first.summary.ops
     assert first.record.config.options["entries"] == "20"
     assert first.record.config.time_limit_s > 1
     assert (again.record.schedule, again.summary.ops) == (first.record.schedule, first.summary.ops)

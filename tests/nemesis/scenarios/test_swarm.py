@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from kingslayer.api.system_info import SystemInfo
-from kingslayer.harness.subjects.cluster.judging.reached import Reached
+from kingslayer.harness.cluster.judging.reached import Reached
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.nemesis.scenarios.mix import ABSENCES

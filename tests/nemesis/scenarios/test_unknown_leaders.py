@@ -2,9 +2,9 @@
 
 import pytest
 
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.judging.reached import IN_TURN, SITUATION
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.judging.reached import IN_TURN, SITUATION
 from kingslayer.history.causes import Cause
 from kingslayer.history.op import GUESS, STATUS
 from tests.harness.silent import Silent
@@ -19,7 +19,7 @@ TELLING = [("Logging", {}), ("Mute", {"followers": "refuse"}), ("Mute", {"follow
 def play(store, system, name, options=None, **values):
     given = {"backend": "simulated", "nodes": 3, "seed": 1, "time_limit": 1.0, "rate": 100.0, "nemesis": (str(name),)}
     config = configure(f"tests.support.simulated.without_status:{system}", given | {"options": options or {}} | values)
-    return session.run(config, store, Silent())
+    return testbeds.run(config, store, Silent())
 
 
 def doubts(result):

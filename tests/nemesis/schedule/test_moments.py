@@ -12,7 +12,7 @@ import pytest
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.errors import Definite
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
-from kingslayer.harness.subjects.cluster.cluster import Cluster
+from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.history.op import Call
 from kingslayer.nemesis import MomentWatcher, Nemesis, sentences
 from kingslayer.nemesis.schedule.moments import FAST_POLL_S, MOMENTS, UNSEEN, has_come

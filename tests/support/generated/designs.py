@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from kingslayer import Definite, Indefinite
 from kingslayer.api.facets import Grant
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.primitives.catalog import functions_of
 from tests.support.generated.cases import FULLEST, NAMED, OTHERS, case
 from tests.support.generated.recovering import Recovering, now_s
@@ -506,4 +506,4 @@ def config(name, run, seed=1):
 
 
 def summary_of(name, run, store):
-    return session.run(config(name, run), store, has_report=False).summary
+    return testbeds.run(config(name, run), store, has_report=False).summary

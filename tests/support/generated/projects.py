@@ -7,8 +7,8 @@ import subprocess
 import sys
 from typing import NamedTuple
 
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import read_record
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import Overview
 from tests.source import ROOT
 from tests.support.generated.replicated import FOLDER
 

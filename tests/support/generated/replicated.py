@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 
 FOLDER = Path(__file__).with_name("raft_service")
 FORWARDING = "forwarding"
@@ -116,4 +116,4 @@ def run(server, folder, *, conditions, scenario="leader-under-fire", nodes=3, se
         "seed": seed,
     }
     config = configure(f"{__name__}:{server.system.__name__}", values)
-    return session.run(config, folder, has_report=False).summary
+    return testbeds.run(config, folder, has_report=False).summary

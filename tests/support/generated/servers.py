@@ -19,7 +19,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.facets import Claim, Grant, Leadership, Lease, Task, TaskStatus
 from kingslayer.clusters.systems.memory.facet import MemoryFacet
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.primitives.catalog import functions_of
 
 WORKLOADS = {"lock": "lock", "election": "election", "leases": "lease", "tasks": "task-claim"}
@@ -261,7 +261,7 @@ def run(case, seed=1, faults=()):
         interval_s=2.0,
     )
     with tempfile.TemporaryDirectory() as folder:
-        return session.run(config, Path(folder), has_report=False).summary
+        return testbeds.run(config, Path(folder), has_report=False).summary
 
 
 def outcome(case, seed=1):

@@ -38,8 +38,8 @@ from kingslayer.clusters.systems.zookeeper import system as zookeeper_system
 from kingslayer.clusters.systems.zookeeper.connection import path_of as zookeeper_path
 from kingslayer.clusters.systems.zookeeper.protocol import ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.register import ZooKeeperRegister
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import proxied
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local import local_coordinator
 from tests.support.local.local_etcd import version
 from tests.support.local.local_node import LocalNode, opened

@@ -10,7 +10,7 @@ import msgspec
 from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.described.methods import methods_of
-from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
+from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 
 
 class Bridge:

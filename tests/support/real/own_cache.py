@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 
 
 def environment(folder: Path, system: str = "coordinator") -> dict[str, str]:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from unittest.mock import patch
 
-from kingslayer.harness.subjects.cluster.evidence import certainty, recovery
+from kingslayer.harness.cluster.evidence import certainty, recovery
 
 
 @contextmanager

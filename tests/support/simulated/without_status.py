@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster.registry import find_system
 
 Memory, Coordinator = find_system("memory"), find_system("coordinator")
 

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 import kingslayer
 from kingslayer.checkers.own.refusals import Refusals
-from kingslayer.harness.batch.results import promise_grid
-from kingslayer.harness.batch.results.promises import how_often_held
-from kingslayer.harness.batch.sessions.ending import short_lines
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.session.views import promise_grid
+from kingslayer.harness.session.views.promises import how_often_held
+from kingslayer.harness.session.views.short_promises import short_lines
 from kingslayer.promises.standing import PromiseRun, standings
 from tests.support.simulated import hard_cases
 

@@ -11,8 +11,8 @@ import kingslayer
 from kingslayer import Anomaly, Verdict
 from kingslayer.checkers.every_run.liveness import Liveness
 from kingslayer.clusters.systems.memory.system import Memory
-from kingslayer.harness.replays.repeating import case_of_run
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.bugs.replay.repeating import case_of_run
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.history.causes import Cause
 from kingslayer.primitives.classes import ClassPrimitive
 from kingslayer.promises.row import own_row

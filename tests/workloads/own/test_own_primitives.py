@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 import kingslayer
-from kingslayer.harness.findings import chances
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import read_case
+from kingslayer.harness.bugs import chances
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import read_case
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.registry import system_of
+from kingslayer.harness.cluster.testbeds import check_bug
+from kingslayer.harness.cluster.trial.run import try_system
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.registry import system_of
-from kingslayer.harness.subjects.cluster.session import check_bug
-from kingslayer.harness.trial.run import try_system
 from kingslayer.history.scripts import played_scripts
 from kingslayer.primitives.registry import LOADED, OWN
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from benchmarks.generated.false_alarms import DESIGNED
 from kingslayer import Indefinite
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from tests.support.generated.designs import DESIGNS, RUNS, Lock, config, summary_of
 from tests.support.generated.projects import short_suite
 
@@ -43,7 +43,7 @@ def test_a_simulated_rival_that_must_wait_longer_than_its_timeout_gets_more_time
     usual = config("WaitingRivalWatches", "all", seed=53271)
     options = {name: value for name, value in usual.options.items() if name != "cycles"} | {"hot_keys": "6"}
     paused = replace(usual, nodes=1, nemesis=("kill", "pause"), time_limit_s=8.0, interval_s=2.667, rate=100.0)
-    summary = session.run(replace(paused, options=options, concurrency=20), tmp_path, has_report=False).summary
+    summary = testbeds.run(replace(paused, options=options, concurrency=20), tmp_path, has_report=False).summary
     assert summary.verdict == "valid", summary.reasons
 
 
@@ -53,7 +53,7 @@ def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
     usual = config("LeaderOnlyQueue", "restarts")
     values = {"workload": usual.workload, "nemesis": ("large-log",), "nodes": 1, "seed": 1, "rate": 50.0}
     growing = configure(usual.system, values | {"options": usual.options | {"conditions": "yes"}})
-    assert session.run(growing, tmp_path, has_report=False).summary.verdict == "valid"
+    assert testbeds.run(growing, tmp_path, has_report=False).summary.verdict == "valid"
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.support.generated import racy
 from tests.support.generated.cases import cases
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 def summary_of(config, store):
-    return session.run(config, store, has_report=False).summary
+    return testbeds.run(config, store, has_report=False).summary
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_a_submit_of_unknown_outcome_may_make_a_second_task(tmp_path):
 
 def test_a_run_waits_for_a_crowd_that_comes_back_slowly(tmp_path):
     """A run waits for a crowd that takes several times as long as clients wait for one key."""
-    result = session.run(racy.config(racy.FreesInBatches, lock_delay_s=1), tmp_path, has_report=False)
+    result = testbeds.run(racy.config(racy.FreesInBatches, lock_delay_s=1), tmp_path, has_report=False)
     released = [call for call in result.history.operations(["release"]) if "crowd" in call.invocation.key]
     assert (result.summary.verdict, len(released)) == ("valid", 300)
 

@@ -3,8 +3,8 @@
 import pytest
 
 from benchmarks.generated.recoveries import config, correct_servers, run, wrong_servers
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.primitives import tasks
 from kingslayer.primitives.election import ELECTION_LASTS
 from kingslayer.primitives.leases import LEASE_LASTS
@@ -72,7 +72,7 @@ def test_a_long_fixed_lease_is_awaited_only_after_the_last_fault(tmp_path):
     """The time is virtual."""
     server = CORRECT["lock, smallest: keeps everything at a restart"]
     server = server | {"outage_s": 5, "features": server["features"] | {"ttl_s": 60}}
-    result = session.run(config("slow", server), tmp_path, has_report=False)
+    result = testbeds.run(config("slow", server), tmp_path, has_report=False)
     first, last = result.history.faults
     assert last.inject_ns - first.inject_ns < 30 * 10**9
     assert times_tested(result.summary, "lock.expiry", "kill")
@@ -86,7 +86,7 @@ def test_each_kind_of_change_is_the_last_one_before_some_crash(tmp_path):
         '[[fault]]\nkind = "kill"\nat = 0\nlasts = 0.1\nparams = { target = "all" }\n'
     )
     server = CORRECT["tasks, template: keeps everything at a restart"] | {"scenario": str(scenario), "outage_s": 1}
-    history = session.run(config("last", server), tmp_path, has_report=False).history
+    history = testbeds.run(config("last", server), tmp_path, has_report=False).history
     changes = [event for event in history.events if event.type == "ok" and isinstance(event.process, int)]
     last_fs = {[event.f for event in changes if event.time <= fault.inject_ns][-1] for fault in history.faults}
     assert last_fs == {"submit", "claim", "complete", "fail", "heartbeat"}
@@ -102,7 +102,7 @@ def test_each_kind_of_change_is_the_last_one_before_some_crash(tmp_path):
 )
 def test_the_short_suite_has_evidence_for_the_core_promises_under_the_core_faults(workload, promises, tmp_path):
     values = {"workload": workload, "nemesis": ("leader-under-fire",), "backend": "simulated", "nodes": 3, "seed": 1}
-    summary = session.run(configure("coordinator", values | {"rate": 100.0}), tmp_path, has_report=False).summary
+    summary = testbeds.run(configure("coordinator", values | {"rate": 100.0}), tmp_path, has_report=False).summary
     cells = [(promise, fault) for promise in promises for fault in ("partition", "pause", "kill", "clock")]
     assert summary.verdict == "valid", (summary.anomalies[:2], summary.reasons)
     # After a wrong clock, the specification allows any refusal, so no grant is evidence that a key had to be free.

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from kingslayer import Definite, Indefinite, RunConfig
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from tests.support.generated.cases import case
 from tests.support.generated.racy import BATCH, ReusesIds
 from tests.support.generated.servers import WORKLOADS, Generated, Holds, Tasks
@@ -98,7 +98,7 @@ def summary_of(service, folder, cycles="all", **stated):
         system=f"{__name__}:Varied", workload=WORKLOADS[facet], options={"case": json.dumps(server), "cycles": cycles},
         nemesis=(), seed=1, backend="simulated", nodes=3, rate=50.0, time_limit_s=8.0,
     )  # fmt: skip
-    return session.run(config, folder, has_report=False).summary
+    return testbeds.run(config, folder, has_report=False).summary
 
 
 def kinds(summary):

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from kingslayer import Features
 from kingslayer.checkers.tasks.redelivery import Redelivery
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.configure import configure
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.history.op import FINAL, RESTARTED, RUN, SCRIPT
 from kingslayer.workloads.tasks.task_claim import _Work
 from tests.checkers.histories import Did, fault, history
@@ -78,7 +78,7 @@ def run(tmp_path, monkeypatch):
 
     def run(run_config, **fields):
         monkeypatch.setattr(_Work, "_task", lambda work: replace(usual(work), **{"deadline_s": None} | fields))
-        summary = session.run(replace(run_config, time_limit_s=6.0), tmp_path, has_report=False).summary
+        summary = testbeds.run(replace(run_config, time_limit_s=6.0), tmp_path, has_report=False).summary
         return summary.verdict, {anomaly.kind for anomaly in summary.anomalies}
 
     return run
@@ -114,7 +114,7 @@ def test_a_script_does_not_wait_for_a_task_without_attempts(tmp_path):
     options = {"script": "a: claim retries=0; any: status; b: claim until granted"}
     settings = {"backend": "simulated", "nodes": 1, "seed": 1, "workload": "task-claim", "nemesis": "none"}
     run_config = configure("coordinator", {**settings, "time_limit": 2, "options": options})
-    result = session.run(run_config, tmp_path, has_report=False)
+    result = testbeds.run(run_config, tmp_path, has_report=False)
 
     scripts = [op for op in result.history.non_client_events if op.f == SCRIPT]
     assert result.summary.verdict == "valid"

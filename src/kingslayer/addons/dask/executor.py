@@ -21,10 +21,10 @@ from kingslayer.addons.dask.roster import Attempts, DaskWorker, may_be_workers_f
 from kingslayer.addons.dask.slot import Done, Mismatch, RunRequest
 from kingslayer.addons.dask.snapshots import BuildSnapshot
 from kingslayer.api.errors import describe
-from kingslayer.harness.batch.local_executor import hard_timeout_s
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.place import Fleet
-from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
+from kingslayer.harness.cluster.evidence.certainty import KNOWN_BUGS
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.local_executor import hard_timeout_s
+from kingslayer.harness.session.pool.place import Fleet
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig
 

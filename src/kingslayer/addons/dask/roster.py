@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from kingslayer.harness.batch.outcome import Outcome
+from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
 

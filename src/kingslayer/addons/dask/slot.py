@@ -19,15 +19,15 @@ from msgspec.structs import replace
 from kingslayer.addons.dask.archive import below
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.clusters.processes.trees import die_with
-from kingslayer.harness.batch import fingerprints
-from kingslayer.harness.batch.build_inputs import BuildInputs
-from kingslayer.harness.batch.fingerprints import Fingerprint
-from kingslayer.harness.batch.local_executor import LocalExecutor, without_valid_files
-from kingslayer.harness.batch.outcome import Outcome, files_of
+from kingslayer.harness.cluster.evidence.certainty import KNOWN_BUGS
 from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import RUN, VERDICT, RunFolder
-from kingslayer.harness.subjects.cluster.evidence.certainty import KNOWN_BUGS
-from kingslayer.harness.subjects.kinds import kind_of
+from kingslayer.harness.session.builds import fingerprints
+from kingslayer.harness.session.builds.fingerprints import Fingerprint
+from kingslayer.harness.session.builds.inputs import BuildInputs
+from kingslayer.harness.session.outcome import Outcome, files_of
+from kingslayer.harness.session.pool.local_executor import LocalExecutor, without_valid_files
+from kingslayer.harness.subjects import kind_of
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options.config import RunConfig

@@ -17,10 +17,10 @@ from kingslayer.addons.dask.slot import ExpectedBuild
 from kingslayer.addons.dask.worker import BuildDelivery
 from kingslayer.api.errors import ClusterError
 from kingslayer.clusters.packages.shipment import Shipment
-from kingslayer.harness.batch import fingerprints
-from kingslayer.harness.batch.build_inputs import BuildInputs
-from kingslayer.harness.batch.builds import image_id
 from kingslayer.harness.run.commits import COMMIT, commit_of
+from kingslayer.harness.session.builds import fingerprints
+from kingslayer.harness.session.builds.identity import image_id
+from kingslayer.harness.session.builds.inputs import BuildInputs
 from kingslayer.options.config import RunConfig
 
 

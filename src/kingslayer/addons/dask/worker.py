@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 
 from kingslayer.addons.dask.archive import below, unpack
-from kingslayer.harness.batch.scratch import scratch_folder
+from kingslayer.platforms.scratch import scratch_folder
 
 IDLE_S: Final = 600.0
 """A build without a run for this long is removed, because its driver may have been killed."""

@@ -32,9 +32,9 @@ from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import NAME, require_keys, shape, table
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.signals import interrupt
-from kingslayer.harness.signals.watchdog import BLOCKED_S
-from kingslayer.harness.subjects.descriptions import DescribedRun
+from kingslayer.harness.run.signals import interrupt
+from kingslayer.harness.run.signals.watchdog import BLOCKED_S
+from kingslayer.harness.subjects import DescribedRun
 from kingslayer.options.config import OPTIONS
 from kingslayer.options.option import Option
 from kingslayer.options.settings_files import read_toml

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kingslayer.addons.libraries.shared.kind import whole_test
-from kingslayer.harness.batch.night.plan import Runs
+from kingslayer.harness.session.sources.night_file import Runs
 from kingslayer.options.config import RunConfig
 
 

@@ -13,14 +13,14 @@ import msgspec
 
 from kingslayer.addons.libraries.shared.kind import python_arguments
 from kingslayer.addons.libraries.shared.variation import SEED, STORE, VARIATION, Variation
-from kingslayer.harness.batch.children import ending_with_us
-from kingslayer.harness.batch.outcome import Outcome, files_of
-from kingslayer.harness.batch.scratch import scratch_folder
 from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import REPORT, VERDICT, RunFolder
+from kingslayer.harness.session.outcome import Outcome, files_of
+from kingslayer.harness.session.pool.children import ending_with_us
 from kingslayer.history.verdict import WORST_FIRST, Summary
 from kingslayer.migrations.format_version import decoded
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.scratch import scratch_folder
 
 
 class Rerun:

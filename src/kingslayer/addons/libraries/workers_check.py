@@ -26,22 +26,22 @@ from kingslayer.addons.libraries.recipes.system import primitives_in, system_cla
 from kingslayer.addons.libraries.shared import checks
 from kingslayer.addons.libraries.shared.variation import STORE
 from kingslayer.api.errors import AnomalyFound, ContractError, HarnessError, Inconclusive, UsageError, describe
-from kingslayer.harness.batch.outcome import Outcome
-from kingslayer.harness.batch.results.formats import HTML
-from kingslayer.harness.batch.sessions.formats import page_of
-from kingslayer.harness.batch.sessions.overview import Overview
-from kingslayer.harness.batch.sessions.record import RecordedRun, RecordedTest, SessionRecord
-from kingslayer.harness.batch.suite.catalog import Catalog
-from kingslayer.harness.batch.suite.defaults import RunDefaults
-from kingslayer.harness.batch.suite.entry import Function
-from kingslayer.harness.batch.suite.plan import SuiteOptions, arguments_of, plan_suite
-from kingslayer.harness.batch.suite.planned_run import PlannedRun
-from kingslayer.harness.batch.suite.scope import scope_of
+from kingslayer.harness.cluster import registry, testbeds
+from kingslayer.harness.cluster.configure import configure, with_options
+from kingslayer.harness.cluster.judging.promised import promises_of
+from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.interrupt import Interrupted
-from kingslayer.harness.subjects.cluster import registry, session
-from kingslayer.harness.subjects.cluster.configure import configure, with_options
-from kingslayer.harness.subjects.cluster.judging.promised import promises_of
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.record import RecordedRun, RecordedTest, SessionRecord
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.suite.catalog import Catalog
+from kingslayer.harness.session.suite.defaults import RunDefaults
+from kingslayer.harness.session.suite.entry import Function
+from kingslayer.harness.session.suite.plan import SuiteOptions, arguments_of, plan_suite
+from kingslayer.harness.session.suite.planned_run import PlannedRun
+from kingslayer.harness.session.suite.scope import scope_of
+from kingslayer.harness.session.views.files import HTML
+from kingslayer.harness.session.views.terminal import page_of
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
@@ -100,7 +100,7 @@ def _definition_of(primitive: Primitive | str) -> Primitive:
 def _check(job: _Job) -> Summary:
     """Do the planned runs, write their page, and raise the first failure with the name of that page."""
     __tracebackhide__ = True
-    testbed = session.Session.find(job.config)
+    testbed = testbeds.Testbed.find(job.config)
     record = _empty_record(testbed, job.config)
     start_s = time.monotonic()
 
@@ -169,7 +169,7 @@ def _configure(workers: Workers, system: str, workload: str) -> RunConfig:
     return replace(config, nemesis=faults, time_limit_s=given.time_limit_s, replay=given.replay if is_unnamed else "")
 
 
-def planned_runs(testbed: session.Session, config: RunConfig, interval_s: float | None) -> list[PlannedRun]:
+def planned_runs(testbed: testbeds.Testbed, config: RunConfig, interval_s: float | None) -> list[PlannedRun]:
     """Return the suite's life cycles and races, and its test under the faults of `config`, if there are any."""
     filled = testbed.fill(config)
 
@@ -191,7 +191,7 @@ def planned_runs(testbed: session.Session, config: RunConfig, interval_s: float 
     return runs
 
 
-def _empty_record(testbed: session.Session, config: RunConfig) -> SessionRecord:
+def _empty_record(testbed: testbeds.Testbed, config: RunConfig) -> SessionRecord:
     """Return the record of a session that has the promises of the workload, and no run yet."""
     impossible = testbed.impossible(config)
     promises = promises_of(testbed.system, config, [config.workload], impossible)
@@ -263,7 +263,7 @@ def serve(descriptor: str, parent: str) -> None:
     start_s = time.monotonic()
     try:
         registry.OF_WORKERS[job.config.system] = system_class(job.workers, [job.primitive], job.module_name)
-        result = session.run(job.config, job.store)
+        result = testbeds.run(job.config, job.store)
         outcome = Outcome(job.config, result.summary, time.monotonic() - start_s)
         with warnings.catch_warnings(record=True, action="always", category=UserWarning) as doubts:
             checks.required_valid(result, stacklevel=1)

@@ -13,7 +13,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.runs import passing_on_signals, require_valid
-from kingslayer.harness.signals.interrupt import Interrupted
+from kingslayer.harness.run.signals.interrupt import Interrupted
 
 
 class Maelstrom:

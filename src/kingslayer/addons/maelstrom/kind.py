@@ -6,7 +6,7 @@ from kingslayer.addons.maelstrom.faults import plan_faults
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.addons.maelstrom.processes import find_program
 from kingslayer.addons.maelstrom.workloads import checkers_for
-from kingslayer.harness.subjects.kinds import Launch, SubjectKind
+from kingslayer.harness.subjects import Launch, SubjectKind
 from kingslayer.options.config import RunConfig
 
 

@@ -16,7 +16,7 @@ import msgspec
 
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.errors import ClusterError, ContractError
-from kingslayer.harness.signals.stop import Stop
+from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.options.limits import WAITING_BYTES_MAX, size_in_words
 
 JOURNAL_BYTES_MAX: Final = 256 << 20

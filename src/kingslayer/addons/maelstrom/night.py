@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kingslayer.addons.maelstrom.options import OPTIONS, Options
-from kingslayer.harness.batch.night.plan import Runs, as_typed
+from kingslayer.harness.session.sources.night_file import Runs, as_typed
 from kingslayer.options.config import RunConfig
 
 

@@ -21,8 +21,8 @@ from kingslayer.addons.maelstrom.tracebacks import log_of
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.checkers.words import how_ended
 from kingslayer.clusters.processes.supervised import Supervised
+from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.signals.stop import Stop
 from kingslayer.options.limits import size_in_words
 from kingslayer.reports.words import cut
 from kingslayer.text.quoting import command_line

@@ -35,10 +35,10 @@ from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.remarks import stall_remarks
 from kingslayer.harness.run.runner import Run, Started, Subject, paced
+from kingslayer.harness.run.signals import interrupt
+from kingslayer.harness.run.signals.computing import interruptible
 from kingslayer.harness.run.stalls import LOOK_S
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.signals import interrupt
-from kingslayer.harness.signals.computing import interruptible
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.traffic import Statistics

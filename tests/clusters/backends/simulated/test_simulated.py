@@ -24,7 +24,7 @@ from kingslayer.clusters.backends.simulated import process
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend, SimulatedNode
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.storage import File
-from kingslayer.harness.signals.interrupt import run
+from kingslayer.harness.run.signals.interrupt import run
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_collection")]
 

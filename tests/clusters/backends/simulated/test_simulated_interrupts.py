@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.harness.signals.interrupt import run
+from kingslayer.harness.run.signals.interrupt import run
 
 
 class Struck(SimulatedLoop):

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.clusters.backends.simulated.storage import Storage
-from kingslayer.harness.subjects.cluster import session
+from kingslayer.harness.cluster import testbeds
 from kingslayer.options.config import RunConfig
 from tests.source import ROOT
 from tests.wording import gives
@@ -183,5 +183,5 @@ def test_a_run_whose_folder_is_removed_accuses_nobody(tmp_path: Path, monkeypatc
     config = RunConfig(
         system="coordinator", backend="simulated", nodes=3, time_limit_s=3, rate=30, seed=1, schedule=str(faults)
     )
-    summary = session.run(config, tmp_path / "store", has_report=False).summary
+    summary = testbeds.run(config, tmp_path / "store", has_report=False).summary
     assert (summary.verdict, summary.anomalies) == ("error", ())

@@ -15,7 +15,7 @@ import pytest
 
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.harness.signals.interrupt import run
+from kingslayer.harness.run.signals.interrupt import run
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_collection")]
 

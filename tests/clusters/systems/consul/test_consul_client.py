@@ -12,7 +12,7 @@ from kingslayer.api.facets import Lock
 from kingslayer.clusters.systems.consul import Consul
 from kingslayer.clusters.systems.consul.lock import ConsulLock
 from kingslayer.clusters.systems.consul.system import HTTP_PORT
-from kingslayer.harness.trial.relay import proxied
+from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local.local_node import LocalNode, opened
 from tests.wording import gives
 

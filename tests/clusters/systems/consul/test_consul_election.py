@@ -16,7 +16,7 @@ from kingslayer.clusters.systems.consul import Consul
 from kingslayer.clusters.systems.consul.election import ConsulElection
 from kingslayer.clusters.systems.consul.system import HTTP_PORT
 from kingslayer.clusters.systems.shared.server import LOG
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 

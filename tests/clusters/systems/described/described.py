@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.clients.processes.child import NodeAddress
+from kingslayer.harness.cluster.registry import make_system
 
 SERVER = '[server]\nstart = "sleep 1"\nready = 1\n'
 NODES = [NodeAddress(f"n{number}", f"127.0.0.{number}", f"/data/n{number}") for number in (1, 2, 3)]

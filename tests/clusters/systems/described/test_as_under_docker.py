@@ -21,7 +21,7 @@ from kingslayer.api.nodes import Account, Node, Root
 from kingslayer.api.parts import PARTS
 from kingslayer.api.protocols import Backend
 from kingslayer.clusters.packages.foreign_image import unpack_image
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 from tests.clusters.backends.test_foreign_images import said
 from tests.source import ROOT as REPOSITORY
 from tests.support.real.backends import run_body
@@ -169,7 +169,7 @@ ONE_USER = """
 import asyncio, logging, os, sys
 from pathlib import Path
 from kingslayer.clusters.backends.netns import NetnsBackend
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 logging.basicConfig()
 files = [*map(Path, sys.argv[1:])]
 paths = {path for file in files for path in asyncio.run(make_system(str(file), "", {}).install())}

@@ -14,7 +14,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.clusters.packages.foreign_image import Image
 from kingslayer.clusters.systems.described import compose, compose_servers, compose_tool
 from kingslayer.clusters.systems.described.health_checks import health_check
-from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
+from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 from tests.clusters.systems.described.described import NODES, described
 from tests.wording import gives
 

@@ -22,7 +22,7 @@ from kingslayer.api.protocols import (
 )
 from kingslayer.clusters.systems.described import members
 from kingslayer.clusters.systems.described.status import StatusFetcher
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 from kingslayer.nemesis import family
 from tests.clusters.systems.described.described import NODES, described
 from tests.support.real.stand_in import ADMIN, CLIENT, NO_CAS

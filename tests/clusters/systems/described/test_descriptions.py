@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import HasStatus
 from kingslayer.clusters.systems.described import templates
-from kingslayer.harness.subjects.cluster.registry import make_system, split_system
+from kingslayer.harness.cluster.registry import make_system, split_system
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN
 from tests.clusters.systems.described.described import NODES, SERVER, described

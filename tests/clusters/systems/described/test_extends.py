@@ -11,7 +11,7 @@ import pytest
 
 from kingslayer import ContractError, Definite, UsageError
 from kingslayer.api.facet_values import Task
-from kingslayer.harness.subjects.cluster.registry import make_system
+from kingslayer.harness.cluster.registry import make_system
 from tests.source import ROOT
 
 PROGRAM = """

@@ -11,7 +11,7 @@ from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import facts_of
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.harness.cluster.driving.features import features_of
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.data.queue import QueueWorkload

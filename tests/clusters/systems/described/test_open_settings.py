@@ -10,10 +10,10 @@ from kingslayer import workloads
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.described.idle_keys import idle_keys
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.harness.batch.repeats import Repetition
-from kingslayer.harness.findings.bug import Bug
-from kingslayer.harness.findings.cases import Found, RegressionCase
-from kingslayer.harness.subjects.cluster.driving.features import features_of
+from kingslayer.harness.bugs.bug import Bug
+from kingslayer.harness.bugs.cases import Found, RegressionCase
+from kingslayer.harness.bugs.replay.repetition import Repetition
+from kingslayer.harness.cluster.driving.features import features_of
 from kingslayer.options.config import RunConfig
 
 SERVER = '[server]\nstart = "server"\nready = 7000\n'

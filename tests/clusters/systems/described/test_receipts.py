@@ -9,7 +9,7 @@ from kingslayer.api.errors import ContractError, Definite, Indefinite, UsageErro
 from kingslayer.api.facets import Claim, Grant
 from kingslayer.api.features import Features
 from kingslayer.clusters.systems.described.receipts import Receipts
-from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
+from kingslayer.harness.cluster.clients.checked_facets import checked
 from tests.clusters.systems.described.described import NODES, described
 from tests.clusters.systems.described.test_client_programs import OK, PREPARED
 

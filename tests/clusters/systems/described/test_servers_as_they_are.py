@@ -10,16 +10,16 @@ import pytest
 from kingslayer.api.errors import ClientError, ContractError, Definite, UsageError
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems.described import first_calls
-from kingslayer.harness.batch.hunt.plan import Hunt, HuntPlan
-from kingslayer.harness.batch.place import ExecutorConfig
 from kingslayer.harness.cli.trial import describe
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.clients.checked_facets import checked
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.trial import facets
-from kingslayer.harness.trial.calls import TrialCalls
-from kingslayer.harness.trial.following import Following
-from kingslayer.harness.trial.run import try_facet
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.clients.checked_facets import checked
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.trial import facets
+from kingslayer.harness.cluster.trial.calls import TrialCalls
+from kingslayer.harness.cluster.trial.following import Following
+from kingslayer.harness.cluster.trial.run import try_facet
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from tests.clusters.systems.described.described import NODES, described
 from tests.harness.silent import Silent
 from tests.support.real.stand_in import BY_VALUE, BY_VERSION, CLIENT, LOG, NO_CAS, QUEUE, StandIn
@@ -177,11 +177,11 @@ def test_a_cas_whose_read_is_unreadable_has_failed(served):
 def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
     """Those that are built on cas are left out without one, and refused by name."""
     system = described(tmp_path, CLIENT + tables)
-    assert session.fitting_workloads(system) == fitting
+    assert testbeds.fitting_workloads(system) == fitting
     if "set" not in fitting:
         config = configure(str(tmp_path / "kingslayer.toml"), {"workload": "set"})
         with pytest.raises(UsageError, match=fitting[0]):
-            session.check_facets(config, session.workloads.find("set")({}), system)
+            testbeds.check_facets(config, testbeds.workloads.find("set")({}), system)
 
 
 @pytest.mark.netns
@@ -203,4 +203,4 @@ def test_a_run_is_held_to_the_facts(top, facts, tmp_path, wording):
     """Too few nodes and a misspelt fault are refused before anything starts."""
     described(tmp_path, f"name = 'db'\n{top}\n{CLIENT}{NO_CAS}")
     with wording.raises(UsageError, *facts, varies=r"(?<=choose from ).*"):
-        session.Session.find(configure(str(tmp_path / "kingslayer.toml"), {"nodes": 3}))
+        testbeds.Testbed.find(configure(str(tmp_path / "kingslayer.toml"), {"nodes": 3}))

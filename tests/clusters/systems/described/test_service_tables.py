@@ -9,7 +9,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.stores import stores_of
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.systems.described import postgres
-from kingslayer.harness.subjects.cluster.clients.processes.child import NodeAddress
+from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 from kingslayer.nemesis import FAMILIES
 from tests.clusters.systems.described.described import NODES, described
 

@@ -8,7 +8,7 @@ import pytest
 
 from kingslayer.api.errors import Definite
 from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.harness.trial import lost_messages
+from kingslayer.harness.cluster.trial import lost_messages
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS, behind_proxy
 

@@ -14,9 +14,9 @@ from kingslayer.api.facets import ElectionEvent, Leadership
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd.election import EtcdElection, EtcdElectionRecipe, EtcdElectionService
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.clusters.systems.etcd.test_etcd_lock import started
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives

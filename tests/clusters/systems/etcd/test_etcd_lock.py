@@ -17,9 +17,9 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd.lock import EtcdLock
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire import kv
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.direct import DIRECT
 from tests.support.local.local_node import LocalNode, booted
 from tests.wording import gives

@@ -15,9 +15,9 @@ from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.etcd.membership import EtcdMembership
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.wire.membership import ClusterMember
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.clusters.systems.etcd.test_etcd_lock import started
 from tests.support.local.local_etcd import ask
 from tests.support.local.local_node import LocalNode, booted

@@ -12,7 +12,7 @@ import pytest
 
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.op import DIGEST, NEMESIS
-from tests.harness.subjects.cluster.test_whole_runs import kingslayer
+from tests.harness.cluster.test_whole_runs import kingslayer
 from tests.support.real.judged import judged, latest, under
 from tests.support.real.remains import servers_on_host
 from tests.wording import gives

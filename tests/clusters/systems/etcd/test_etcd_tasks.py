@@ -14,9 +14,9 @@ from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.clusters.systems.etcd.system import CLIENT_PORT
 from kingslayer.clusters.systems.etcd.tasks import CLAIM, OPEN, EtcdTasks
 from kingslayer.clusters.systems.etcd.wire.kv import get
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_etcd import ask, version
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives

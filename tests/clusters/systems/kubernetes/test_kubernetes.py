@@ -21,8 +21,8 @@ from kingslayer.api.facets import Change, ElectionEvent
 from kingslayer.clusters.agent.processes import descendants, parents, thread_states
 from kingslayer.clusters.systems.kubernetes import Kubernetes
 from kingslayer.clusters.systems.kubernetes.register import KubernetesRegister
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.relay import proxied
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local.local_node import LocalNode, booted, opened
 
 pytestmark = pytest.mark.soak

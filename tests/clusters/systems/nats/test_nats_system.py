@@ -19,8 +19,8 @@ from kingslayer.clusters.systems.nats import Nats, system
 from kingslayer.clusters.systems.nats.connection import Answered
 from kingslayer.clusters.systems.nats.names import peer_id
 from kingslayer.clusters.systems.nats.outcomes import DEFINITE, is_definite
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster.session import Session
 from kingslayer.options.config import RunConfig
 from tests.virtual_time import run
 
@@ -172,7 +172,7 @@ def test_small_settings_reach_the_clients() -> None:
 def test_membership_comes_only_by_name() -> None:
     """The group `all` plans the same faults as in releases whose NATS could not change its members."""
     every = RunConfig(system="nats", backend="netns", nemesis=("all",))
-    session = Session.find(every)
+    session = Testbed.find(every)
     assert "membership" not in session.fill(every).nemesis
     named = session.plan(replace(every, nemesis=("membership",)), Quiet())
     assert {step.kind for step in named.steps} == {"membership"}

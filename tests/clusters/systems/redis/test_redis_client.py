@@ -17,7 +17,7 @@ from kingslayer.clusters.systems.redis.lock import RELEASE
 from kingslayer.clusters.systems.redis.register import RedisRegister
 from kingslayer.clusters.systems.redis.system import PORT, SENTINEL_PORT
 from kingslayer.clusters.systems.redlock.lock import RedlockLock
-from kingslayer.harness.trial.relay import Proxy, proxied
+from kingslayer.harness.cluster.trial.relay import Proxy, proxied
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import DirectRedis
 from tests.wording import gives

@@ -18,8 +18,8 @@ from kingslayer.clusters.packages.binaries import copy_binary
 from kingslayer.clusters.systems.described.description import read_description
 from kingslayer.clusters.systems.described.servers import ProgramServers
 from kingslayer.clusters.systems.shared import builds
-from kingslayer.harness.subjects.cluster.configure import configure
-from kingslayer.harness.subjects.cluster.registry import system_of
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.registry import system_of
 from tests.wording import gives
 
 needs_compiler = pytest.mark.skipif(shutil.which("cc") is None, reason="there is no C compiler")

@@ -10,7 +10,7 @@ import pytest
 
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.systems.shared.choices import choose, choose_version
-from kingslayer.harness.subjects.cluster.registry import find_system
+from kingslayer.harness.cluster.registry import find_system
 from tests.wording import gives
 
 LIBRARIES = {"etcd": "grpc", "zookeeper": "kazoo", "nats": "nats", "redis": "redis"}

@@ -10,10 +10,10 @@ from kingslayer.clusters.backends.netns import NetnsBackend
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd import Etcd
 from kingslayer.clusters.systems.shared.server import DEFAULT_VERSIONS, ServerSystem
-from kingslayer.harness.batch import campaign
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.registry import find_system, version_for_batch
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.subjects.cluster import session
-from kingslayer.harness.subjects.cluster.registry import find_system, version_for_batch
+from kingslayer.harness.session import campaign
 from kingslayer.text.extras import CLIENTS, install_extra
 from tests.versions import KEPT
 from tests.wording import gives
@@ -33,15 +33,15 @@ def available(monkeypatch):
 
     monkeypatch.delenv(DEFAULT_VERSIONS, raising=False)
     monkeypatch.setattr(Etcd, "_install", install)
-    monkeypatch.setattr(session, "sandbox_of", lambda *_: None)
-    monkeypatch.setattr(session, "choose_backend", lambda *_: NetnsBackend("0"))
+    monkeypatch.setattr(testbeds, "sandbox_of", lambda *_: None)
+    monkeypatch.setattr(testbeds, "choose_backend", lambda *_: NetnsBackend("0"))
     monkeypatch.setattr(NetnsBackend, "enter", lambda _: None)
     return versions
 
 
 def test_a_missing_default_is_replaced(caplog):
     """Runs and batches take the newest version that can be had, record it, and tell the user."""
-    opened = session.Session.open(config := RunConfig(system="etcd"), Quiet())
+    opened = testbeds.Testbed.open(config := RunConfig(system="etcd"), Quiet())
     assert opened.fill(config).version == str(*opened.paths) == version_for_batch(config) == "3.5.16"
     assert gives(caplog.messages[0], "3.5.16", NEWEST)
 
@@ -65,7 +65,7 @@ def test_a_chosen_version_is_never_replaced(named, variable, monkeypatch):
     """The user may choose it for the run, or in the environment."""
     monkeypatch.setenv(DEFAULT_VERSIONS, variable)
     with pytest.raises(ClusterError, match=r"3\.5\.1$"):
-        session.Session.open(RunConfig(system="etcd", version=named), Quiet())
+        testbeds.Testbed.open(RunConfig(system="etcd", version=named), Quiet())
 
 
 def test_a_replacement_has_the_options_of_the_run(available):
@@ -86,7 +86,7 @@ def test_the_gate_does_not_need_debian_unstable(name, monkeypatch):
 
 
 @pytest.mark.parametrize("name", [*CLIENTS, "redlock"])
-@pytest.mark.parametrize("start", [session.run, session.check_run])
+@pytest.mark.parametrize("start", [testbeds.run, testbeds.check_run])
 def test_a_missing_client_is_reported_before_a_download(name, start, monkeypatch):
     """Both a single run and the check of a batch report a missing client first."""
     module, _ = CLIENTS[find_system(name).extra]

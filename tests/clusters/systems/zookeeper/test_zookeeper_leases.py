@@ -13,7 +13,7 @@ from kingslayer.api.errors import Definite, Indefinite
 from kingslayer.clusters.systems.zookeeper import ZooKeeper
 from kingslayer.clusters.systems.zookeeper.leases import ZooKeeperLeases
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ from kingslayer.api.facets import Leadership
 from kingslayer.clusters.systems.zookeeper import ZooKeeper
 from kingslayer.clusters.systems.zookeeper.lock import ZooKeeperLock
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 from tests.wording import gives
 

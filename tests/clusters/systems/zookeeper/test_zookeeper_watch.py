@@ -18,9 +18,9 @@ from kingslayer.clusters.systems.zookeeper import ZooKeeper
 from kingslayer.clusters.systems.zookeeper.protocol import ZooKeeperSession
 from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.clusters.systems.zookeeper.watch import ZooKeeperWatch, key_path
-from kingslayer.harness.trial import lost_messages
-from kingslayer.harness.trial.lost_messages import ClientUnderTest
-from kingslayer.harness.trial.relay import Proxy
+from kingslayer.harness.cluster.trial import lost_messages
+from kingslayer.harness.cluster.trial.lost_messages import ClientUnderTest
+from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 from tests.wording import gives
 

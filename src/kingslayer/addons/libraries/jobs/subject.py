@@ -37,10 +37,10 @@ from kingslayer.clusters.processes.daemon import Daemon
 from kingslayer.generator import Generator, Script, clients
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.runner import Job, Run, Started, Subject
+from kingslayer.harness.run.signals.hooks import TookTooLong, limited
+from kingslayer.harness.run.signals.interrupt import unless
 from kingslayer.harness.run.store import NODES
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.signals.hooks import TookTooLong, limited
-from kingslayer.harness.signals.interrupt import unless
 from kingslayer.history.op import CLIENT, ENDED, Call
 from kingslayer.nemesis.roles import CANCEL, STOP_WORKER
 from kingslayer.options.config import RunConfig, RunRecord

@@ -29,7 +29,7 @@ from kingslayer.addons.libraries.library.instance import Instance
 from kingslayer.addons.libraries.shared.traps import CallBreakpoint
 from kingslayer.clusters.processes.channel import Callee
 from kingslayer.clusters.processes.frames import encode
-from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.run.signals.hooks import contained
 from kingslayer.nemesis.sites import CallAim
 
 PRELOADED: Final = ("pytest", "cloudpickle", "kingslayer.addons.libraries.library.run")

@@ -15,7 +15,7 @@ from kingslayer.addons.libraries.shared.caller import ThreadCaller
 from kingslayer.addons.libraries.shared.traps import CallBreakpoint, Handovers
 from kingslayer.api.errors import ContractError, Definite, NotLeader, OpError, describe
 from kingslayer.api.plain_values import as_type, plain
-from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.run.signals.hooks import contained
 from kingslayer.nemesis.sites import END
 
 Connect = Callable[..., Any]

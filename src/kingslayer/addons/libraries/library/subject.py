@@ -41,9 +41,9 @@ from kingslayer.generator import Generator
 from kingslayer.generator.script import Script
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.runner import Job, Run, Started, Subject
+from kingslayer.harness.run.signals.hooks import END_S, TookTooLong, limited
+from kingslayer.harness.run.signals.interrupt import unless
 from kingslayer.harness.run.worker import Drive
-from kingslayer.harness.signals.hooks import END_S, TookTooLong, limited
-from kingslayer.harness.signals.interrupt import unless
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import NEVER_HIT, RUN

@@ -14,7 +14,7 @@ from typing import Any, Final
 from kingslayer.addons.libraries.shared.own_task import OwnTask
 from kingslayer.addons.libraries.shared.traps import CallBreakpoint, Handovers, call_async, call_plain
 from kingslayer.api.errors import ClientError
-from kingslayer.harness.signals.hooks import contained
+from kingslayer.harness.run.signals.hooks import contained
 
 VIRTUAL_CALL_S: Final = 0.001
 """In virtual time, each call takes at least this long. Or a worker that never waits would stop the clock."""

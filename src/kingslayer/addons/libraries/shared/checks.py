@@ -18,8 +18,8 @@ from kingslayer.checkers.leases.unsafe_writes import UNSAFE
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.remarks import exception_remarks, missed_remarks, stall_remarks
 from kingslayer.harness.run.runner import Run, Subject, write_report
-from kingslayer.harness.signals.interrupt import Interrupted, require_plain_caller
-from kingslayer.harness.signals.watchdog import BLOCKED_S, Watchdog
+from kingslayer.harness.run.signals.interrupt import Interrupted, require_plain_caller
+from kingslayer.harness.run.signals.watchdog import BLOCKED_S, Watchdog
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 from kingslayer.options.option import Option, options_of, read_values

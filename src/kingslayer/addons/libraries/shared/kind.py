@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.addons.libraries.shared.variation import SEED
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.subjects.kinds import Launch, SubjectKind
+from kingslayer.harness.subjects import Launch, SubjectKind
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 from kingslayer.text.quoting import command_line

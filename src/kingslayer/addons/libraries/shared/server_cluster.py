@@ -16,8 +16,8 @@ from kingslayer.clusters.relay.addresses import loopback, ports_of
 from kingslayer.clusters.relay.links import Way
 from kingslayer.clusters.systems.shared.server import LOG, ServerSystem
 from kingslayer.clusters.systems.store_cluster import StoreCluster
+from kingslayer.harness.run.signals import interrupt
 from kingslayer.harness.run.store import LOG_BYTES
-from kingslayer.harness.signals import interrupt
 from kingslayer.nemesis import parts_for
 from kingslayer.platforms.needs import require_linux
 

@@ -1,1 +1,0 @@
-"""Batches of runs: the pool that executes them, and the commands that choose them."""

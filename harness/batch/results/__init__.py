@@ -1,1 +1,0 @@
-"""The results of any batch, as data, as a page and as text."""

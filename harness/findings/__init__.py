@@ -1,1 +1,0 @@
-"""What runs have found: the identity of a bug, known and published bugs, and regression cases."""

@@ -1,0 +1,232 @@
+"""An executor for this machine. It reuses warm processes where possible, and otherwise starts a child per run."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, Protocol
+
+from msgspec.structs import replace
+
+from kingslayer.api.errors import UsageError
+from kingslayer.border import ByName
+from kingslayer.harness.sandboxes.exact.choice import guests_max
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.heartbeat import OVERTIME_FACTOR
+from kingslayer.harness.session.pool.pool import POLL_S
+from kingslayer.harness.session.pool.warm import Machines, Warm, machines_for
+from kingslayer.harness.subjects import is_simulated, kind_of
+from kingslayer.history.causes import Cause, Problem
+from kingslayer.options.config import RunConfig
+from kingslayer.platforms import cpu_count
+
+OUTER_S: Final = 900.0
+OUTER_FACTOR: Final = OVERTIME_FACTOR
+"""A run is stopped after `OUTER_FACTOR * time limit + OUTER_S`, unless it has gone by its plan in the last OUTER_S.
+
+OUTER_S covers downloads and the boot, or the checks. An `--exact` run uses EXACT_FACTOR instead.
+"""
+EXACT_FACTOR: Final = 100
+"""Replaces OUTER_FACTOR for `--exact` runs, whose emulated time passes much more slowly than real time."""
+GRACE_S: Final = 60.0
+"""The grace period for a stopped or timed-out run to heal and check its history, before it is killed."""
+IDLE_MAX: Final = 4
+"""The maximum number of idle clusters that are kept for reuse."""
+
+
+class RunProcess(Protocol):
+    """A process that does a run."""
+
+    @property
+    def process(self) -> subprocess.Popen[bytes]:
+        """The process, to which the executor sends signals."""
+
+    def outcome(self, timeout_s: float) -> Outcome:
+        """Wait for the end of the run, and return its outcome. Raise TimeoutError if the run is still active."""
+
+    def has_progressed(self) -> bool:
+        """Return whether the run has gone on by its plan since the last call."""
+
+    def close(self) -> None:
+        """End the process, and remove its files."""
+
+
+class Launcher(Protocol):
+    """Starts a new process for one run."""
+
+    def __call__(self, config: RunConfig, store: Path | None, *, shows_progress: bool) -> RunProcess:
+        """Start the run, which is saved in `store`. With `shows_progress`, it may write its progress to stderr."""
+
+
+LAUNCHERS: Final = ByName[Launcher](
+    {"command": "kingslayer.harness.session.pool.children:Child", "test": "kingslayer.addons.libraries.reruns:Rerun"}
+)
+"""By `SubjectKind.launch`. A warm process is not among them, because it does many runs."""
+
+
+def usual_jobs(configs: Iterable[RunConfig]) -> int:
+    """Return the default number of concurrent runs: one per CPU in virtual time, and otherwise 1."""
+    try:
+        configs = list(configs)
+        if configs and all(config.exact for config in configs):
+            return min(cpu_count(), guests_max())
+        return cpu_count() if all(map(is_simulated, configs)) else 1
+    except UsageError:  # the check of the batch says which run is not possible
+        return 1
+
+
+def hard_timeout_s(config: RunConfig) -> float:
+    """Return the time after which a run is stopped, unless it still makes progress."""
+    factor = EXACT_FACTOR if config.exact else OUTER_FACTOR
+    return OUTER_S + factor * config.time_limit_s
+
+
+def without_valid_files(outcome: Outcome) -> Outcome:
+    """Delete the folder of a run if it is valid, and return the outcome as it is then."""
+    is_valid = outcome.summary.verdict == "valid" and not outcome.others
+    return outcome.without_files() if is_valid else outcome
+
+
+class LocalExecutor:
+    """Executes runs in processes on this machine; see pool.Executor.
+
+    Args:
+        store: the folder in which the runs are saved; None saves nothing.
+        jobs: number of runs at a time, or a function that returns the present number.
+        shows_progress: children write their progress to stderr.
+        reuses: whether real runs reuse running nodes. This needs a store, and one system, version and backend for all
+            runs.
+        usual_parts: the node instrumentation that every reused cluster gets, so that more runs can share it.
+        keeps_valid: whether the folders of valid runs stay in the store.
+    """
+
+    def __init__(
+        self,
+        store: Path | None,
+        jobs: int | Callable[[], int],
+        *,
+        shows_progress: bool = False,
+        reuses: bool = False,
+        usual_parts: frozenset[str] | None = None,
+        keeps_valid: bool = True,
+    ) -> None:
+        self.is_stopped = False
+        self._store = store
+        self._jobs = jobs
+        self._shows_progress = shows_progress
+        self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
+        self._reuses = reuses
+        self._usual_parts = usual_parts
+        self._keeps_valid = keeps_valid
+        self._idle: list[Warm] = []
+        self._choosing = threading.Lock()
+
+    def slots(self) -> int:
+        """Return how many runs may execute concurrently."""
+        return self._jobs() if callable(self._jobs) else self._jobs
+
+    def run(self, config: RunConfig) -> Outcome | None:
+        """Execute a run under a hard timeout."""
+        if self.is_stopped:
+            return None
+        launch = kind_of(config).launch(config)
+        if launch == "test" or (launch == "command" and not self._reuses):
+            with closing(LAUNCHERS[launch](config, self._store, shows_progress=self._shows_progress)) as child:
+                return self._await(config, child)
+        return self.run_with_riders(config, ())[0]
+
+    def run_with_riders(self, config: RunConfig, riders: Sequence[RunConfig]) -> list[Outcome]:
+        """Execute a run in a warm process, together with others that share its cluster. Its outcome comes first."""
+        warm = self._warm(machines_for(config, self._usual_parts))
+        warm.start(config, self._store, self._usual_parts, riders)
+        outcome = self._await(config, warm)
+        outcomes = [outcome, *(replace(of_rider, seconds=outcome.seconds) for of_rider in warm.of_riders)]
+        if any(ended.summary.verdict == "error" for ended in outcomes):
+            warm.close()  # the user's code may have left threads or tasks in the process
+        else:
+            self._idle.append(warm)
+        return outcomes
+
+    def _warm(self, machines: Machines | None) -> Warm:
+        """Return an idle worker process whose cluster matches `machines`, or start a new process.
+
+        If none matches and IDLE_MAX processes are idle, reassign the oldest one instead.
+        """
+        with self._choosing:
+            fitting = [process for process in self._idle if process.machines == machines]
+            if not fitting and len(self._idle) < IDLE_MAX:
+                return Warm(machines)
+            self._idle.remove(warm := fitting[-1] if fitting else self._idle[0])
+        warm.machines = machines
+        return warm
+
+    def _await(self, config: RunConfig, runner: RunProcess) -> Outcome:
+        """Wait for a run until its hard timeout, and return its outcome with its duration."""
+        start_s = time.monotonic()
+        self._busy[runner.process] = config
+        try:
+            if self.is_stopped:  # `stop` came after the check in `run`, and may have missed this process
+                runner.process.send_signal(signal.SIGINT)
+            outcome = self._outcome(config, runner, start_s + hard_timeout_s(config))
+        except TimeoutError:
+            outcome = _ended(config, runner, f"the run did not end within {time.monotonic() - start_s:.0f} s")
+        finally:
+            del self._busy[runner.process]
+
+        if not self._keeps_valid:
+            outcome = without_valid_files(outcome)
+        return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
+
+    def _outcome(self, config: RunConfig, runner: RunProcess, end_s: float) -> Outcome:
+        """Wait for a run's outcome. If the run ignores `stop`, its outcome is an error.
+
+        Raises:
+            TimeoutError: the run is still active at `end_s`, and has made no progress for OUTER_S.
+        """
+        while not self.is_stopped:
+            try:
+                return runner.outcome(POLL_S)
+            except TimeoutError:
+                if runner.has_progressed():
+                    end_s = max(end_s, time.monotonic() + OUTER_S)
+                if time.monotonic() >= end_s:
+                    raise
+        with suppress(TimeoutError):
+            return runner.outcome(GRACE_S)
+        return Outcome.of_error(config, f"the run did not end within {GRACE_S:g} s after it was stopped")
+
+    def stop(self, number: int = signal.SIGINT) -> None:
+        """Signal all active runs to heal their faults and check their partial histories."""
+        self.is_stopped = True
+        for process in tuple(self._busy):
+            process.send_signal(number)
+
+    def interrupt(self, config: RunConfig) -> None:
+        """End one run early, as Ctrl-C would."""
+        for process, running in tuple(self._busy.items()):
+            if running == config:
+                process.send_signal(signal.SIGINT)
+
+    def close(self) -> None:
+        """Stop the idle worker processes that were kept for reuse."""
+        with ThreadPoolExecutor() as threads:
+            [*threads.map(Warm.close, self._idle)]
+        self._idle.clear()
+
+
+def _ended(config: RunConfig, runner: RunProcess, why: str) -> Outcome:
+    """Interrupt a run that exceeded its hard timeout. Return an error outcome, unless the run found an anomaly."""
+    runner.process.send_signal(signal.SIGINT)
+    with suppress(TimeoutError):
+        outcome = runner.outcome(GRACE_S)
+        if outcome.summary.anomalies:
+            return outcome
+        summary = replace(outcome.summary, verdict="error", cause=Cause.HARNESS_FAILED, proved=(), interrupted=False)
+        return Outcome(config, summary.with_problems([Problem(Cause.HARNESS_FAILED, why)]))
+    return Outcome.of_error(config, why)

@@ -1,0 +1,260 @@
+"""The record of a pytest session, in store/session-<time>/session.json."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.harness.bugs.cases import known_line
+from kingslayer.harness.bugs.known import Known
+from kingslayer.harness.bugs.replay.repetition import CaseResult, Repetition
+from kingslayer.harness.run import stored_paths
+from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.journal import RUNS, JournalLine, in_store, lines_in
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.unshrunk import CASES, Tried
+from kingslayer.harness.session.written_cases import WrittenCase, written_in
+from kingslayer.migrations.format_version import decoded
+from kingslayer.nemesis import scenarios
+from kingslayer.primitives.built_in import Addition
+from kingslayer.text.quoting import command_line
+from kingslayer.workloads import suite
+
+RECORD: Final = "session.json"
+PREFIX: Final = "session-"
+LATEST: Final = "latest-session"
+FURTHER_SEEDS: Final = f"{suite.__name__}::test_further_seeds"
+SWARM_RUNS: Final = f"{suite.__name__}::test_swarm_runs"
+_UNREPORTED_CASES: Final = "regression cases"
+DESELECTED: Final = "deselected, or left to another shard"
+UNREACHED: Final = "the session ended before the test was done"
+
+PytestOutcome = Literal["failed", "passed", "xfailed", "skipped", "not run"]
+
+
+class RecordedRun(msgspec.Struct, frozen=True):
+    """One workload run within a pytest test.
+
+    Attributes:
+        is_known: all its anomalies are documented bugs.
+        is_unreported: only the journal has it, so how its test has ended says nothing about it.
+    """
+
+    outcome: Outcome
+    is_scenario: bool = False
+    is_known: bool = False
+    is_unreported: bool = False
+
+
+class Replayed(msgspec.Struct, frozen=True):
+    """The result of a regression case.
+
+    Attributes:
+        entry: its bug, its file and its ticket.
+        counts: a phrase such as "0 of 19 episodes; before, 8 of 32".
+        known_line: the number of the line that marks the bug as known; 0 if there is none.
+    """
+
+    entry: Known
+    answer: CaseResult
+    counts: str
+    known_line: int = 0
+
+    @classmethod
+    def of(cls, repetition: Repetition) -> Replayed:
+        """Return the result of a case's runs."""
+        case = repetition.case
+        return cls(case.as_known(), repetition.answer, repetition.counts(), known_line(case.path) if case.known else 0)
+
+    @property
+    def seems_fixed(self) -> bool:
+        """Whether the case is open, and has stayed clean for enough tries."""
+        return self.answer == "gone" and self.known_line > 0
+
+    def advice(self) -> str:
+        """Return what to do about a case that seems fixed, or that may have passed by luck; otherwise ""."""
+        what = f"{self.entry.bug} ({self.counts})"
+        if self.seems_fixed:
+            return f"seems fixed: {what}. Remove line {self.known_line} (`known = …`) of {self.entry.source}"
+        if self.answer == "undecided":
+            command = command_line(["kingslayer", "replay", self.entry.source])
+            return f"did not appear, perhaps by luck: {what}. To try longer: {command}"
+        return ""
+
+
+class RecordedTest(msgspec.Struct, frozen=True):
+    """A test that uses the cluster, or any test that failed.
+
+    Attributes:
+        why: the message of its failure or skip.
+        marks: the anomalies that it names with `expect_anomaly`.
+    """
+
+    id: str
+    state: PytestOutcome
+    why: str = ""
+    runs: tuple[RecordedRun, ...] = ()
+    replayed: Replayed | None = None
+    marks: tuple[Known, ...] = ()
+
+    @property
+    def is_regression_case(self) -> bool:
+        """Whether its runs are those of regression cases."""
+        return self.replayed is not None or self.id == _UNREPORTED_CASES
+
+
+class Scope(msgspec.Struct, frozen=True):
+    """The suite's workloads, fault families and scenarios, each mapped to why it cannot run, or to "" if it can.
+
+    `untested` has what a description keeps the suite from testing, each with the change that would let it.
+    `own` has the user's own faults and actions, each with what to say if no run performs it.
+    """
+
+    workloads: dict[str, str] = {}
+    families: dict[str, str] = {}
+    scenarios: dict[str, str] = {}
+    additions: tuple[Addition, ...] = ()
+    untested: dict[str, str] = {}
+    own: dict[str, str] = {}
+
+
+class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of session.json.
+
+    Attributes:
+        system: the system's name and version, such as "etcd:3.5.1".
+        header: the system, the nodes, the backend and the seed, in one line.
+        exit_code: pytest's exit code; None while pytest runs, or if it was killed.
+        stopped: why the session ended early.
+        promises: what the system promises, each with the change without which it cannot be tested here, if any.
+        own_promises: the sentence of each of those that a user has added.
+        is_whole: the short suite or more ran to its end, with its usual load.
+        known: the open cases, and the entries of known.toml.
+        tried: the results of shrinking the new bugs.
+        cut: for how many tests of the short suite the budget left no time.
+        written: the cases in the session's folder. They are not stored here: `read_record` looks for them.
+    """
+
+    system: str
+    header: str
+    scope: Scope = Scope()
+    seconds: float = 0.0
+    exit_code: int | None = None
+    stopped: str = ""
+    cases: tuple[RecordedTest, ...] = ()
+    promises: dict[str, str] = {}
+    own_promises: dict[str, str] = {}
+    is_whole: bool = False
+    known: tuple[Known, ...] = ()
+    tried: tuple[Tried, ...] = ()
+    cut: int = 0
+    written: tuple[WrittenCase, ...] | msgspec.UnsetType = msgspec.UNSET
+
+
+def sessions_in(path: Path) -> list[Path]:
+    """Return the folders of the sessions in a store, the oldest first; or `path`, if it is a session's folder."""
+    records = [*path.glob(RECORD)] or sorted(path.glob(f"{PREFIX}*/{RECORD}"))
+    return [file.parent.resolve() for file in records]
+
+
+def newest_session(path: Path, warn: Callable[[str], None]) -> Path:
+    """Return the newest session folder in the store at `path`, or `path` itself if it is a session folder.
+
+    Raises:
+        UsageError: the path contains no session.
+    """
+    if not (sessions := sessions_in(path)):
+        raise UsageError(f"{path} has no results of a pytest session", "give the store of each shard")
+    if len(sessions) > 1:
+        warn(f"{path} has {len(sessions)} sessions, and only the newest is used; for all, give {path / PREFIX}*")
+
+    # A resumed session keeps its name, so it can be newer than the one whose name comes last.
+    latest = Path(os.path.realpath(path / LATEST))
+    has_journal = latest in sessions and (latest / RUNS).exists()
+    return latest if has_journal else sessions[-1]
+
+
+def read_record(folder: Path) -> SessionRecord:
+    """Load session.json from a folder, and resolve its run paths against the store's current location.
+
+    It also gets the runs that only the journal has, because pytest ended before it reached their tests.
+
+    Raises:
+        HistoryError: it is damaged, or newer than this release.
+    """
+
+    def moved(case: RecordedTest) -> RecordedTest:
+        runs = (replace(run, outcome=in_store(run.outcome, folder.parent)) for run in case.runs)
+        return replace(case, runs=tuple(runs))
+
+    def moved_case(tried: Tried) -> Tried:
+        test = tried.test and str(folder / CASES / Path(tried.test).name)
+        return replace(tried, test=test, store=tried.store and str(stored_paths.run_in(folder.parent, tried.store)))
+
+    try:
+        with RunFolder(folder).open(RECORD) as file:
+            record = decoded(file.read(), SessionRecord, folder / RECORD)
+        record = replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
+        record = replace(record, written=tuple(written_in(folder)))
+        if not (folder / RUNS).exists():
+            return record
+        with RunFolder(folder).open(RUNS) as file:
+            return _with_journal(record, lines_in(file.read(), folder))
+    except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
+        hint = "download the artifact again, or repeat the session"
+        raise HistoryError(f"cannot read {folder / RECORD}: {error}", hint) from None
+
+
+def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> SessionRecord:
+    """Return the record with the finished runs that no test has reported."""
+    tests = {test.id: test for test in record.cases}
+    reported = {_identity(run.outcome) for test in record.cases for run in test.runs}
+    # The test of a regression case reports only the runs that decide it.
+    has_reported_cases = record.exit_code is not None and not record.stopped
+    unreported = defaultdict(list)
+    for line in lines:
+        if line.case and has_reported_cases:
+            continue
+        outcome = line.outcome
+        if outcome.summary.store and not os.path.exists(outcome.summary.store):
+            outcome = replace(outcome, summary=replace(outcome.summary, store=None))
+
+        test = tests.get(_test_of(line))
+        is_unfit = test is not None and test.state == "skipped" and outcome.summary.verdict == "error"
+        if not is_unfit and reported.isdisjoint([_identity(outcome), _identity(line.outcome)]):
+            unreported[_test_of(line)].append(_unreported_run(outcome, record, is_of_suite=not line.case))
+
+    for name, runs in unreported.items():
+        test = tests.get(name, RecordedTest(name, "not run", UNREACHED))
+        tests[name] = replace(test, runs=(*test.runs, *runs))
+    seconds = max([record.seconds, *(line.elapsed_s for line in lines)])
+    return replace(record, cases=tuple(tests.values()), seconds=seconds)
+
+
+def _identity(outcome: Outcome) -> tuple[str | None, int, str]:
+    """Return what tells a run from all others. It may have no folder, and tests that share a cluster have one seed."""
+    return outcome.summary.store, outcome.config.seed, outcome.config.workload
+
+
+def _test_of(line: JournalLine) -> str:
+    """Return the id of the test that would have reported a run."""
+    if line.case:
+        return _UNREPORTED_CASES
+    seed_offset, _, test = line.label.partition(" ")
+    return test if seed_offset == "0" else FURTHER_SEEDS
+
+
+def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_suite: bool) -> RecordedRun:
+    sightings = outcome.sightings(record.known, with_published=True)
+    is_known = bool(sightings) and all(sighting.known for sighting in sightings) and not outcome.summary.has_crashed
+    is_scenario = any(name in scenarios.FILES for name in outcome.config.nemesis)
+    if is_of_suite and record.system != outcome.config.system_and_version():
+        outcome = replace(outcome, name=record.system)
+    return RecordedRun(outcome, is_scenario, is_known, is_unreported=True)

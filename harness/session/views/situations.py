@@ -1,0 +1,77 @@
+"""Says which situations the runs of a session have reached, and what the others need."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from kingslayer.harness.cluster.driving.scenario import NO_LEASE, STATELESS, UNREADABLE_STORE
+from kingslayer.harness.session.record import SessionRecord
+from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.suite.entry import UNFIT
+from kingslayer.promises import store_situations
+from kingslayer.promises.situations import ROWS, Situation
+from kingslayer.reports.results import SituationRow, Untested
+
+
+def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
+    """Return the rows of each system on which a scenario ran. A session of an earlier release has none."""
+    systems = {run.outcome.combination[0] for _, run in overview.runs if run.is_scenario}
+    aimed_for = {situation.scenario for situation in ROWS}
+    records = [
+        record for record in overview.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
+    ]
+    return {record.system: [_row(situation, record, overview) for situation in _of(record)] for record in records}
+
+
+def _of(record: SessionRecord) -> list[Situation]:
+    """Return the situations of a system's store, and those of its replication unless its nodes have no state."""
+    over_store = [row for row in store_situations.ROWS if row.scenario in record.scope.scenarios]
+    is_stateless = record.scope.families.get("power") == STATELESS
+    return over_store if over_store and is_stateless else [*over_store, *ROWS]
+
+
+def unreached(overview: Overview) -> list[Untested]:
+    """Return the first situation that each system has missed in a whole suite, with the number of the others."""
+    whole = {record.system for record in overview.records if record.is_whole}
+    lines = []
+    for system, rows in situation_rows(overview).items():
+        missed = [row for row in rows if not row.reached]
+        if missed and system in whole:
+            more = f", and {len(missed) - 1} more" if missed[1:] else ""
+            lines.append(Untested(f'the situation "{missed[0].sentence}"{more}', f"needs {missed[0].needs}"))
+    return lines
+
+
+def _row(situation: Situation, record: SessionRecord, overview: Overview) -> SituationRow:
+    outcomes = [outcome for outcome in overview.judged if outcome.combination[0] == record.system]
+    counts = Counter[str]()
+    for outcome in outcomes:
+        counts[outcome.config.workload] += sum(check.counts.get(situation.name, 0) for check in outcome.summary.checks)
+    if counts.total():
+        return SituationRow(situation.sentence, reached=dict((+counts).most_common()))
+
+    still_needs = situation.still_needs(_counted(record.system, overview))
+    unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
+    if why := record.scope.families.get(situation.family):
+        needs = f"the fault `{situation.family}` ({why})"
+    elif any(test.why.endswith(NO_LEASE) for test in unfinished):
+        needs = NO_LEASE.removeprefix("it needs ")
+    elif any(test.why.endswith(UNREADABLE_STORE) for test in unfinished):
+        needs = UNREADABLE_STORE.removeprefix("it needs ")
+    elif situation in store_situations.ROWS and all(test.why.startswith(UNFIT) for test in unfinished):
+        needs = still_needs
+    elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):
+        needs = f"{still_needs}; or another seed"
+    else:
+        needs = f"a judged run of {situation.scenario}" + (f" ({unfinished[0].why})" if unfinished else "")
+    return SituationRow(situation.sentence, needs=needs)
+
+
+def _counted(system: str, overview: Overview) -> Counter[str]:
+    """Return the sums of all counts in a system's runs, also in those without a verdict."""
+    counted = Counter[str]()
+    for outcome in overview.outcomes:
+        if outcome.combination[0] == system:
+            for check in outcome.summary.checks:
+                counted.update(check.counts)
+    return counted

@@ -1,5 +1,0 @@
-"""Runs clients in separate processes, so that the fault `freeze` can suspend them with SIGSTOP."""
-
-from kingslayer.harness.subjects.cluster.clients.processes.parent import ClientHost, Hosts
-
-__all__ = ["ClientHost", "Hosts"]
