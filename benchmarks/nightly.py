@@ -16,7 +16,7 @@ from pathlib import Path
 from kingslayer.harness.bugs.cases import mark_known, read_case
 from kingslayer.harness.session.journal import RUNS
 from kingslayer.harness.session.record import read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from tests.addons.dask.dask_fleet import loopback
 
 LONG = True
@@ -90,8 +90,8 @@ def kill_after(command: list[str], runs: int) -> None:
 
 def check_results(ending: str, known_case: str, fixed_case: str, runs_min: int) -> None:
     """Print the counts of the finished job, and check what it says about the three bugs."""
-    overview = Overview([read_record(SESSION.resolve())])
-    results = overview.results
+    overview = result_of(read_record(SESSION.resolve()))
+    results = overview
     print(f"{len(overview.runs)} runs: {results.verdicts}")
     for title, bugs in {"new": results.new, "open": results.known, "fixed": results.fixed}.items():
         for bug in bugs:

@@ -16,8 +16,8 @@ from rich.table import Column, Table
 from kingslayer import HarnessError, RunConfig
 from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.session.record import LATEST, read_record
-from kingslayer.harness.session.result import Overview
-from kingslayer.harness.session.views.terminal import page_of
+from kingslayer.harness.session.result import result_of
+from kingslayer.harness.session.views.page import page_of
 
 TESTS = [
     f"kingslayer.workloads.suite::test_scenario[leader-under-fire-{workload}]"
@@ -44,7 +44,7 @@ def print_grid(folder):
     """Print the rows of the page's grid that have evidence or an anomaly."""
     console = Console(width=None if sys.stdout.isatty() else 120, markup=False)
     print("\nHow often each promise held under each fault:")
-    for grid in page_of(folder, Overview([read_record(folder)])).promises.values():
+    for grid in page_of(folder, result_of(read_record(folder))).promises.values():
         for primitive, rows in grid.groups.items():
             table = Table(primitive, *(Column(fault, justify="right") for fault in grid.columns[primitive]), box=None)
             for row in rows:

@@ -52,7 +52,7 @@ def main(count="150", first_seed="1"):
             outcome = "green"
             shutil.rmtree(folder)
         else:
-            outcome = "accused" if overview.results.new else "not green"
+            outcome = "accused" if overview.new else "not green"
         totals[outcome] += 1
         print(f"{folder}: {server}: {outcome}", flush=True)
     print(dict(totals))

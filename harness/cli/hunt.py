@@ -81,11 +81,10 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     from kingslayer.harness.cluster.configure import read_options
     from kingslayer.harness.cluster.registry import default_system
     from kingslayer.harness.session import journal
-    from kingslayer.harness.session.hunt import run
-    from kingslayer.harness.session.hunt.plan import Hunt
+    from kingslayer.harness.session.hunt import run_hunt
     from kingslayer.harness.session.pool.place import ExecutorConfig
-    from kingslayer.harness.session.suite.swarm_runs import NONE
-    from kingslayer.harness.session.views import files as formats
+    from kingslayer.harness.session.suite.hunted import NONE, Hunt
+    from kingslayer.harness.session.views import files, terminal
 
     workloads = flags.pop("workload")
     faults = flags.pop("nemesis")
@@ -98,18 +97,16 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     executor = ExecutorConfig(flags["jobs"] or 0, flags["scheduler"])
     log = partial(say, err=True)
     with progress.shown(seconds):
-        results = run.run_hunt(
-            settings, seconds, store, log, executor=executor, to=flags["to"], known_file=flags["known"]
-        )
+        result = run_hunt(settings, seconds, store, log, executor=executor, to=flags["to"], known_file=flags["known"])
 
     if as_json:
-        say(msgspec.json.encode(results).decode())
-        return results.exit_code
-    say(f"\n{formats.text(results)}")
-    for attempt in results.tried:
+        say(msgspec.json.encode(result.findings()).decode())
+        return result.exit_code
+    say(f"\n{terminal.night_text(result)}")
+    for attempt in result.tried:
         test = f"test: {attempt.test}" if attempt.test else f"no test; the run is {attempt.store}"
         say("\n  ".join((attempt.title, *attempt.rates, test)) + "\n")
-    say(f"results: {store / journal.LATEST / formats.HTML}")
-    if results.new:
+    say(f"results: {store / journal.LATEST / files.HTML}")
+    if result.new:
         say(f"to mark bugs as known: kingslayer triage {command_line([store / journal.LATEST])}")
-    return results.exit_code
+    return result.exit_code

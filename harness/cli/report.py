@@ -30,9 +30,9 @@ def report(folders: tuple[Path, ...], target: Path | None) -> None:
     from kingslayer.harness.stored_runs import report
 
     if target or len(folders) > 1 or sessions_in(folders[0]):
-        from kingslayer.harness.session.views import terminal as formats
+        from kingslayer.harness.session.views import files
 
-        path = formats.report(folders, target, output.warn)
+        path = files.report(folders, target, output.warn)
     else:
         path = report(folders[0], output.warn)
     say(one_line(str(path)))

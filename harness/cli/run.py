@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -22,7 +22,6 @@ from kingslayer.options.option import split_names
 from kingslayer.options.settings_files import describes_workers
 from kingslayer.platforms.needs import require_linux, require_posix
 from kingslayer.text.printable import one_line
-from kingslayer.text.quoting import command_line
 from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
@@ -48,9 +47,6 @@ if TYPE_CHECKING:
 @options.LOAD
 @options.STORE
 @options.AS_JSON
-@click.option("--adapt", hidden=True, help="For the runs of a batch: the keys whose given values may still adapt.")
-@click.option("--heartbeat", hidden=True, type=int, help="For the runs of a batch: the pipe that is told of progress.")
-@click.option("--own-crash", hidden=True, help="For the runs of a case: the cause of the crash at which faults end.")
 def run(system: str | None, store: Path, as_json: bool, seeds: int | None, seconds: float | None, **flags: Any) -> int:
     """Run a workload against a system under faults, and check the history.
 
@@ -75,7 +71,6 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     gc.disable()  # modules live as long as the process, so the collector need never visit them
     from kingslayer.harness.cluster import testbeds
     from kingslayer.harness.session import search
-    from kingslayer.harness.session.pool.heartbeat import Beating
 
     gc.freeze()
     gc.enable()
@@ -89,13 +84,10 @@ def run(system: str | None, store: Path, as_json: bool, seeds: int | None, secon
     chosen = config(system, flags)
     console = output.Console(as_json=as_json)
     adaptable = [key for key in _untyped() if key != "time_limit" or seconds is None]
-    chosen = replace(chosen, adapts=(*adaptable, *split_names(flags["adapt"] or "")))
-    if flags["own_crash"]:
-        chosen = replace(chosen, own_crash=flags["own_crash"])
+    chosen = replace(chosen, adapts=tuple(adaptable))
 
     if seeds is None:
-        observer = console if flags["heartbeat"] is None else Beating(console, flags["heartbeat"])
-        return _concluded(testbeds.run(chosen, store, observer), as_json=as_json)
+        return _concluded(testbeds.run(chosen, store, console), as_json=as_json)
     result, tried = search.search_within(chosen, seeds, seconds or math.inf, store, console)
     if result is None:
         say(f'{{"verdict": "valid", "seed": {chosen.seed}, "seeds": {tried}}}' if as_json else "All runs are valid.")
@@ -206,19 +198,19 @@ def campaign(
     """
     import msgspec
 
-    from kingslayer.harness.session import campaign
-    from kingslayer.harness.session.findings import Results
-    from kingslayer.harness.session.night.from_flags import batch_of
+    from kingslayer.harness.session.night import run_campaign
     from kingslayer.harness.session.outcome import Outcome, combination
-    from kingslayer.harness.session.plan import run_batch
     from kingslayer.harness.session.pool.local_executor import usual_jobs
     from kingslayer.harness.session.pool.place import ExecutorConfig
-    from kingslayer.harness.session.views import files as formats
+    from kingslayer.harness.session.result import SessionResult
+    from kingslayer.harness.session.sources.combinations import combinations, with_obtainable_versions
+    from kingslayer.harness.session.views import files, terminal
+    from kingslayer.harness.session.views import rows as table
 
     if any(map(_is_night, systems)):
         return _night(systems, store, as_json, flags)
-    rows = campaign.plan(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
-    rows = [replace(row, adapts=_untyped()) for row in campaign.with_obtainable_versions(rows)]
+    rows = combinations(systems, split_names(workloads), [*map(split_names, nemeses)], _values(flags))
+    rows = [replace(row, adapts=_untyped()) for row in with_obtainable_versions(rows)]
     if not rows:
         what = (
             f"no workload can test {', '.join(systems)}: each workload needs operations that the system does not offer"
@@ -227,33 +219,31 @@ def campaign(
             what,
             "`kingslayer systems` shows what each system offers, and `kingslayer workloads` what each workload needs",
         )
-    plan = batch_of(rows, flags["seeds"], flags["seconds"])
     row_order = [*map(combination, rows)]
-    outcomes: list[Outcome] = []
 
-    def report(results: Results, done: Sequence[Outcome]) -> None:
-        outcomes.extend(done)
-        outcomes.sort(key=lambda outcome: (row_order.index(outcome.combination), outcome.config.seed))
-        if outcomes and not as_json:
-            campaign.show(campaign.rows(outcomes))
+    def in_order(result: SessionResult) -> list[Outcome]:
+        return sorted(result.of_search, key=lambda outcome: (row_order.index(outcome.combination), outcome.config.seed))
+
+    def report(result: SessionResult) -> None:
+        if result.rows and not as_json:
+            table.show(table.rows(in_order(result)))
         try:
-            if outcomes:
-                say(f"grid: {formats.write_campaign_page(store, results, outcomes)}", err=True)
+            if result.rows:
+                say(f"grid: {files.write_campaign_page(store, result)}", err=True)
         except HarnessError as error:  # the verdicts stand
             output.warn(f"the page of results was not written: {error}")
-        for line in (*formats.new_lines(results), *formats.case_lines(results)):
+        for line in (*terminal.new_lines(result), *terminal.case_lines(result)):
             say(line, err=True)
 
-    plan.report = report
     executor = ExecutorConfig(flags["jobs"] or usual_jobs(rows), flags["scheduler"])
-    results = run_batch(plan, store, executor, partial(say, err=True))
+    result = run_campaign(rows, flags["seeds"], flags["seconds"], store, executor, partial(say, err=True), report)
     if as_json:
-        say(msgspec.json.encode(campaign.rows(outcomes)).decode())
-    if not results.is_finished:
+        say(msgspec.json.encode(table.rows(in_order(result))).decode())
+    if not result.is_finished:
         say("Interrupted. The same command resumes the campaign, and repeats runs that were cut short.", err=True)
-    if results.is_finished and (rows_without_run := {*row_order} - {outcome.combination for outcome in outcomes}):
-        output.warn(f"the time budget ran out before {len(rows_without_run)} of {len({*row_order})} rows had a run")
-    return results.strict_exit_code
+    elif rows_without_run := len({*row_order}) - len(result.rows):
+        output.warn(f"the time budget ran out before {rows_without_run} of {len({*row_order})} rows had a run")
+    return result.exit_code
 
 
 def _is_night(word: str) -> bool:
@@ -267,9 +257,9 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
     """Do the campaign that a file describes, and return the exit code."""
     import msgspec
 
-    from kingslayer.harness.session import campaign, journal
-    from kingslayer.harness.session.night import run
-    from kingslayer.harness.session.views import files as formats
+    from kingslayer.harness.session import journal
+    from kingslayer.harness.session.night import run_night
+    from kingslayer.harness.session.views import files, rows, terminal
 
     if len(words) > 1 or not words[0].endswith(".toml"):
         raise UsageError(
@@ -284,16 +274,15 @@ def _night(words: tuple[str, ...], store: Path, as_json: bool, flags: dict[str, 
         )
 
     log = partial(say, err=True)
-    results = run.run_night(Path(words[0]), store, log, flags["jobs"], flags["scheduler"], flags["seconds"])
+    result = run_night(Path(words[0]), store, log, flags["jobs"], flags["scheduler"], flags["seconds"])
     if as_json:
-        say(msgspec.json.encode(results).decode())
+        say(msgspec.json.encode(result.findings()).decode())
     else:
-        campaign.show([msgspec.structs.replace(row, replay="") for row in results.rows])
-        say(f"\n{formats.text(results)}\nresults: {store / journal.LATEST / formats.HTML}")
-        if results.new:
-            say(f"to mark bugs as known: kingslayer triage {command_line([store / journal.LATEST])}")
-            say(f"next: {results.new[0].next_command()}")
-    return results.exit_code
+        rows.show([replace(row, replay="") for row in result.rows])
+        say(f"\n{terminal.night_text(result)}\nresults: {store / journal.LATEST / files.HTML}")
+        for line in terminal.next_steps(result, store / journal.LATEST):
+            say(line)
+    return result.exit_code
 
 
 @click.command("clean")

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from kingslayer.clusters.systems.kubernetes.local import ApiServer
     from kingslayer.harness.cluster.experiment.api import Experiment
     from kingslayer.harness.cluster.standing import StandingCluster
-    from kingslayer.harness.plugin.pacing import Pacing
     from kingslayer.harness.plugin.session import ClusterSession
+    from kingslayer.harness.plugin.suite_tests import SuiteTests
     from kingslayer.options.config import RunConfig
 
 EACH: Final = ("each_workload", "each_nemesis")
@@ -48,7 +48,7 @@ FIXTURES: Final = ByName[Callable[[pytest.FixtureRequest], object]](
 """What creates each fixture of an add-on. This module declares them, so that only their tests load the add-on."""
 
 _SESSION: Final[pytest.StashKey[ClusterSession]] = pytest.StashKey()
-_PACING: Final[pytest.StashKey[Pacing]] = pytest.StashKey()
+_SUITE: Final[pytest.StashKey[SuiteTests]] = pytest.StashKey()
 _CHOSEN: Final = "kingslayer_chosen"
 """The key under which a worker of pytest-xdist receives the options that its controller has chosen."""
 
@@ -121,29 +121,31 @@ def _configure_for_workers(config: pytest.Config) -> None:
 def _configure_for_cluster(config: pytest.Config) -> None:
     """Register the plugins that collect, schedule and report the tests of a cluster."""
     from kingslayer.harness.plugin.booted_by_hand import BootedByHand
-    from kingslayer.harness.plugin.collection import Collection, NeverEmpty
+    from kingslayer.harness.plugin.collection import Collection
     from kingslayer.harness.plugin.further_seeds import FurtherSeeds
-    from kingslayer.harness.plugin.pacing import Pacing
+    from kingslayer.harness.plugin.live import LiveProgress
+    from kingslayer.harness.plugin.nightly import Nightly
     from kingslayer.harness.plugin.scheduler import require_scheduler
     from kingslayer.harness.plugin.session import open_session
+    from kingslayer.harness.plugin.suite_tests import SuiteTests
     from kingslayer.harness.plugin.summary import SessionSummary
+    from kingslayer.harness.plugin.tally import Tally
 
     chosen_by_xdist_controller = getattr(config, "workerinput", {}).get(_CHOSEN, {})
     session = open_session(config, chosen_by_xdist_controller)
     config.stash[_SESSION] = session
-    config.stash[options.SESSION_CONFIG] = session.config
+    config.stash[options.SESSION_CONFIG] = session.under_test.config
     config.add_cleanup(session.close)
 
     config.pluginmanager.register(session, "kingslayer-session")
-    pacing = Pacing(session, config)
-    config.stash[_PACING] = pacing
-    for plugin in (Collection(session), pacing, FurtherSeeds(session, pacing), SessionSummary(session, config)):
+    suite = config.stash[_SUITE] = SuiteTests(session, config)
+    if session.can_resume:
+        config.pluginmanager.register(Nightly(session, config))
+    tally = Tally(session, config)
+    for plugin in (tally, Collection(session), suite, FurtherSeeds(suite), SessionSummary(session, tally, config)):
         config.pluginmanager.register(plugin)
     config.pluginmanager.register(BootedByHand(options.store(config)))
-    config.pluginmanager.register(session.live, "kingslayer-live")
-    # A session that tests no cluster fails, unless only the ini setting `cluster` has asked for one.
-    if config.option.cluster:
-        config.pluginmanager.register(NeverEmpty(session))
+    config.pluginmanager.register(LiveProgress(session.status, session.under_test), "kingslayer-live")
 
     if not options.names_paths(config) and config.getini("cluster_testpaths"):
         config.args[:] = map(str, config.getini("cluster_testpaths"))
@@ -155,7 +157,7 @@ def _configure_for_cluster(config: pytest.Config) -> None:
 def pytest_configure_node(node: Any) -> None:
     """Pass the seed and the backend on to a worker of pytest-xdist."""
     if session := node.config.stash.get(_SESSION, None):
-        node.workerinput[_CHOSEN] = session.chosen_for_workers()
+        node.workerinput[_CHOSEN] = session.under_test.chosen_for_workers()
 
 
 def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
@@ -165,10 +167,10 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     from kingslayer.harness.plugin.regressions import CaseFile
     from kingslayer.harness.session.journal import RUNS
 
-    # A case that a batch has left in the store is no test of the project, unless the command names it.
+    # A case that a session has left in the store is no test of the project, unless the command names it.
     is_named = parent.session.isinitpath(file_path) or parent.session.isinitpath(file_path.parent)
-    is_in_batch_folder = (file_path.parent.parent / RUNS).exists()
-    if is_in_batch_folder and not is_named:
+    is_in_session_folder = (file_path.parent.parent / RUNS).exists()
+    if is_in_session_folder and not is_named:
         return None
     return CaseFile.from_parent(parent, path=file_path)
 
@@ -215,12 +217,16 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add a test's failure to its runs, and let pytest's short summary begin with the kind of an anomaly."""
+    """Let a report carry its test's runs, and pytest's short summary begin with the kind of an anomaly."""
     report = yield
     if call.excinfo and options.REPEATED_BY in item.stash:
         from kingslayer.harness.plugin.late_failures import add_to_runs
 
-        add_to_runs(item, report, call.excinfo.value, item.stash[options.REPEATED_BY])
+        add_to_runs(item, call.excinfo.value, item.stash[options.REPEATED_BY])
+    if options.HANDED_IN in item.stash:
+        from kingslayer.harness.plugin import handed_in
+
+        handed_in.attach(item, report)
     if crash := getattr(report.longrepr, "reprcrash", None):
         crash.message = crash.message.removeprefix("kingslayer.api.errors.AnomalyFound: ")
     return report
@@ -276,9 +282,9 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 
     # The built-in suite starts its runs ahead, on clusters of their own. A user's test gets the shared cluster.
     if is_shipped(request.node):
-        return config.stash[_PACING].runner(request)
+        return config.stash[_SUITE].runner(request)
     # Without `has_machines`, each run has its own container or VM, and needs no shared cluster.
-    if session.has_machines or uses_fixture(request.node, "cluster"):
+    if session.under_test.has_machines or uses_fixture(request.node, "cluster"):
         start_cluster(request)
     return session.runner(request.node)
 

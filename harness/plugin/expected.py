@@ -14,8 +14,6 @@ from kingslayer.harness.bugs.known import ANY_VERSION, Known
 from kingslayer.harness.plugin.options import EXPECT_ANOMALY
 from kingslayer.history.kinds import about
 
-MARKS: Final[pytest.StashKey[set[bytes]]] = pytest.StashKey()
-"""The marks under which the runs of a test were judged, each as JSON, for the page of the session."""
 _OF_CRASH: Final = ("cause", "trace", "position", "last_lines", "place")
 _HINT: Final = "copy the line that the test prints when it fails without this mark"
 

@@ -23,7 +23,8 @@ from kingslayer.harness.cluster.testbeds import Testbed, default_workload
 from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.options import REPEATED_BY
-from kingslayer.harness.plugin.runs import KnownAnomaly, RunWorkload, refuse_cluster_options
+from kingslayer.harness.plugin.raising import KnownAnomaly
+from kingslayer.harness.plugin.runs import RunWorkload, refuse_cluster_options
 from kingslayer.harness.run.own_checks import Check, read_checks
 from kingslayer.harness.run.signals.interrupt import require_plain_caller
 from kingslayer.options.config import RunConfig

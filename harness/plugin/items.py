@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
+from kingslayer.harness.session.session import Session
 from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.migrations.old_regressions import is_old_regression
 from kingslayer.migrations.records import upgraded_backend
@@ -19,8 +20,8 @@ WHY: Final[pytest.StashKey[str]] = pytest.StashKey()
 """The key under which a test that is left out has the reason. With an empty one, the results do not list it."""
 IS_EXTRA: Final[pytest.StashKey[bool]] = pytest.StashKey()
 """Marks the tests that a budget adds to the short suite."""
-PLANNED_LENGTHS_S: Final[pytest.StashKey[Mapping[str, float]]] = pytest.StashKey()
-"""The key under which pytest's config has the length of each test's run, if a stated takeover decides that."""
+SESSION: Final[pytest.StashKey[Session]] = pytest.StashKey()
+"""The key under which pytest's config has the session, with `--cluster`."""
 
 
 def is_shipped(item: pytest.Item | pytest.Collector) -> bool:

@@ -6,8 +6,7 @@ from typing import Final
 
 import pytest
 
-from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.text import runs_of
+from kingslayer.harness.plugin import handed_in, options
 from kingslayer.harness.session.suite.plan import Draw
 
 _SEEDS: Final = "kingslayer/seeds"
@@ -57,7 +56,7 @@ class LastFailed:
             self._of_pytest.update(dict.fromkeys(further, True))
         elif report.when == "call" and not report.skipped:
             self._failed.pop(report.nodeid, None)
-            if report.failed and runs_of(report.user_properties):
+            if report.failed and handed_in.of_report(report).runs:
                 self._failed[report.nodeid] = self.reruns.get(report.nodeid, of_session)
 
     def save(self, config: pytest.Config) -> None:

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import unittest
-from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, describe
 from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
-from kingslayer.harness.plugin.text import RunProperties, runs_of, with_verdict, without_runs
-from kingslayer.harness.run.observer import Result
+from kingslayer.harness.plugin import handed_in
 from kingslayer.harness.run.own_checks import amended, first_lines
-from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.record import RecordedRun
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.text.printable import visible
 
@@ -45,7 +44,7 @@ def ending_of(error: BaseException) -> Ending:
     return Ending.STOPPED if is_urgent else Ending.RAISED
 
 
-def add_to_runs(item: pytest.Item, report: pytest.TestReport, error: BaseException, repeated_by: str) -> None:
+def add_to_runs(item: pytest.Item, error: BaseException, repeated_by: str) -> None:
     """Let a test's open run, or else its last runs, say how it has failed, unless a run's verdict is that failure."""
     if isinstance(error, AnomalyFound | Inconclusive) or is_skip(error):
         return
@@ -59,24 +58,16 @@ def add_to_runs(item: pytest.Item, report: pytest.TestReport, error: BaseExcepti
     else:
         failure = OwnCheck("", error=visible(f"after this run, the test raised {describe(error)}"))
 
-    runs = runs_of(item.user_properties)
-    first = _first_of_last_valid(runs)
-    runs[first:] = [_amended(run, failure, repeated_by) for run in runs[first:]]
-    item.user_properties[:] = [*without_runs(item.user_properties), *(pair for run in runs for pair in run.as_pairs())]
-    report.user_properties = [*item.user_properties]
+    # The test has gone on after any run that was not valid, or has failed with it.
+    runs = handed_in.of_item(item).runs
+    first = max((number for number, run in enumerate(runs, 1) if run.verdict != "valid"), default=0)
+    handed_in.update(item, runs=(*runs[:first], *(_amended(run, failure, repeated_by) for run in runs[first:])))
 
 
-def _first_of_last_valid(runs: Sequence[RunProperties]) -> int:
-    """Return where the valid runs at the end begin. The test has gone on after any other run, or has failed with it."""
-    return max((number for number, run in enumerate(runs, 1) if run.verdict != "valid"), default=0)
-
-
-def _amended(run: RunProperties, failure: OwnCheck, repeated_by: str) -> RunProperties:
-    folder = RunFolder(Path(run.store))
+def _amended(run: RecordedRun, failure: OwnCheck, repeated_by: str) -> RecordedRun:
+    outcome = run.outcome
     with suppress(HarnessError, OSError):
-        summary = folder.summary()
-        record = folder.record()
-        if summary and record:
-            result = Result(folder, folder.history(), summary, record)
-            return with_verdict(run, amended(result, [failure], repeated_by).summary)
-    return run._replace(verdict="unknown")  # the test has removed the folder
+        if result := outcome.result():
+            return replace(run, outcome=Outcome.of_result(amended(result, [failure], repeated_by), outcome.seconds))
+    unknown = replace(outcome.summary, verdict="unknown", store=None)  # the test has removed the folder
+    return replace(run, outcome=replace(outcome, summary=unknown))

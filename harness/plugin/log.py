@@ -9,8 +9,8 @@ import logging
 from collections.abc import Callable
 
 from kingslayer.harness.plugin import options
-from kingslayer.harness.plugin.github import inert
 from kingslayer.harness.run.observer import Progress, Result
+from kingslayer.harness.session.views.github import inert
 from kingslayer.text.printable import visible
 
 

@@ -16,9 +16,12 @@ from kingslayer.options.config import DESCRIPTION, OPTIONS, RunConfig
 
 if TYPE_CHECKING:
     from kingslayer.harness.bugs.known import Known
+    from kingslayer.harness.session.record import RecordedTest
 
 NEEDED: Final = "needs a cluster: give --cluster=N, such as --cluster=5"
 EXPECT_ANOMALY: Final = "expect_anomaly"
+HANDED_IN: Final[pytest.StashKey[RecordedTest]] = pytest.StashKey()
+"""The key under which a test has its runs; see handed_in.py."""
 REPEATED_BY: Final = pytest.StashKey[str]()
 """Marks a user's test that has runs, with the command that repeats it."""
 SESSION_CONFIG: Final[pytest.StashKey[RunConfig]] = pytest.StashKey()
@@ -167,6 +170,12 @@ def known(config: pytest.Config) -> list[Known]:
             f"--cluster-known: {base / named} is not a file", "`kingslayer triage --known FILE` writes one"
         )
     return known_bugs(base / (named or "known.toml"), *case_folders(config))
+
+
+def reports_results(config: pytest.Config) -> bool:
+    """Return whether this process gets the results of tests: it is not an xdist worker, and tests really run."""
+    modes = ("collectonly", "setuponly", "setupplan", "showfixtures", "show_fixtures_per_test", "cacheshow")
+    return not (is_xdist_worker(config) or any(getattr(config.option, mode, False) for mode in modes))
 
 
 def case_folders(config: pytest.Config) -> list[Path]:

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Generator, Iterator, Sequence
-from contextlib import ExitStack, chdir
+from collections.abc import Iterator, Sequence
+from contextlib import chdir
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -22,24 +21,23 @@ from kingslayer.harness.bugs import cases
 from kingslayer.harness.bugs.cases import RegressionCase
 from kingslayer.harness.bugs.checkout import on_build, project_of
 from kingslayer.harness.bugs.known import is_same_system
-from kingslayer.harness.bugs.replay.repetition import Repetition, repeat
-from kingslayer.harness.bugs.sightings import BugSighting
+from kingslayer.harness.bugs.replay.repetition import Repetition
 from kingslayer.harness.bugs.tickets import store_tickets
-from kingslayer.harness.plugin import options, scheduler
+from kingslayer.harness.plugin import handed_in, options, scheduler
+from kingslayer.harness.plugin.items import SESSION
 from kingslayer.harness.plugin.live import LiveProgress
-from kingslayer.harness.plugin.shipped import STOPPED, result_of
-from kingslayer.harness.plugin.side_by_side import JOBS_MAX
-from kingslayer.harness.plugin.suite_journal import BATCH
-from kingslayer.harness.plugin.text import describe, near, verdict_text
-from kingslayer.harness.session.batch import Batch
-from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.pool.headroom import Headroom, can_look, cpus
+from kingslayer.harness.plugin.raising import raise_unless_passed
+from kingslayer.harness.session.budget import Budget
+from kingslayer.harness.session.conclusions import Meaning, conclude_case
+from kingslayer.harness.session.journal import RunJournal
+from kingslayer.harness.session.pool.headroom import can_look, cpus
 from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.harness.session.record import Replayed
+from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.sources.cases import Cases, runs_of_case
 from kingslayer.harness.subjects import kind_of
 from kingslayer.options.config import CLUSTER, OPTIONS, RunConfig
 from kingslayer.text.printable import visible
-from kingslayer.text.quoting import command_line
 
 _PLUGIN: Final = "kingslayer-regressions"
 
@@ -65,14 +63,12 @@ class CaseTest(pytest.Item):
 
     Attributes:
         project: the folder in which its runs start.
-        replayed: its result, for the session's summary.
     """
 
     def __init__(self, *, case: RegressionCase, **arguments: Any) -> None:
         super().__init__(**arguments)
         self.case = case
         self.project = project_of(case.config, case.path.parent)
-        self.replayed: Replayed | None = None
 
         if _needs_real_cluster(case.config) and options.SESSION_CONFIG not in self.config.stash:
             self.add_marker(pytest.mark.skip(options.NEEDED))
@@ -82,7 +78,7 @@ class CaseTest(pytest.Item):
     def repetition(self) -> Repetition:
         """Return the plan of the case's runs in this session."""
         is_nightly = options.is_on(self.config, "--cluster-full")
-        return Repetition.in_batch(self.case, self._on_tested_build(), is_nightly=is_nightly)
+        return Repetition.in_session(self.case, self._on_tested_build(), is_nightly=is_nightly)
 
     def _on_tested_build(self) -> RunConfig:
         """Return the case's run. If the session tests the same system, the run takes its build and its backend."""
@@ -112,46 +108,12 @@ class CaseTest(pytest.Item):
         assert isinstance(regressions, Regressions)
         repetition = regressions.finished(self)
         store_tickets(repetition.sightings)
+        handed_in.update(self, runs=tuple(runs_of_case(repetition, self.nodeid)), replayed=Replayed.of(repetition))
 
-        unexcused = [sighting for sighting in repetition.sightings if not sighting.known]
-        self._report(repetition, unexcused)
-
-        if unexcused:
-            raise AnomalyFound(self._failure_message(repetition, unexcused[0]))
-        if repetition.hits:
-            pytest.xfail(visible(f"known: {self.case.bug}: {self.case.known}"))
-        if self.session.shouldstop:
-            pytest.skip(STOPPED)
-        if repetition.answer == "not judged":
-            outcome = repetition.unjudged[0]
-            why = f"ERROR: the case cannot be judged: {repetition.why_unjudged(outcome)}"
-            raise Inconclusive(visible(why), cause=outcome.summary.cause)
-
-    def _report(self, repetition: Repetition, unexcused: Sequence[BugSighting]) -> None:
-        """Attach the runs to the test, for JUnit and the summary. A run with only excused anomalies is "known"."""
-        failed_folders = {sighting.summary.store for sighting in unexcused}
-        for outcome in repetition.outcomes:
-            summary = outcome.summary
-            try:
-                result = result_of(outcome)
-                run = describe(self.nodeid, result.record.config, outcome.seconds, result)
-            except HarnessError as error:
-                run = describe(self.nodeid, outcome.config, outcome.seconds, None, error)
-            if summary.anomalies and summary.store not in failed_folders:
-                run = run._replace(verdict="known")
-            self.user_properties += run.as_pairs()
-
-        self.replayed = Replayed.of(repetition)
-
-    def _failure_message(self, repetition: Repetition, sighting: BugSighting) -> str:
-        """Return the verdict on this one anomaly, and say whether it is the case's bug or another."""
-        result = result_of(Outcome(sighting.config, replace(sighting.summary, anomalies=(sighting.anomaly,))))
-        what = "This is another bug than that of the case."
-        if sighting not in repetition.others:
-            what = f"The bug of this case is back: {repetition.counts()}."
-        what = sighting.why_unexcused or what
-        replay_case = command_line(["kingslayer", "replay", near(self.path)])
-        return f"{verdict_text(result, '', next_command=replay_case)}\n{what}"
+        conclusion = conclude_case(repetition, is_stopped=bool(self.session.shouldstop))
+        if conclusion.meaning is Meaning.KNOWN:
+            pytest.xfail(conclusion.excuse)
+        raise_unless_passed(conclusion, lambda why: None)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
         """Show the message without a traceback, because a case has no code."""
@@ -189,34 +151,31 @@ class Regressions:
     def _run(self, tests: Sequence[CaseTest]) -> None:
         """Execute the runs of these cases, which belong to one project, and keep each result for its test."""
         config = tests[0].config
+        session = config.stash.get(SESSION, None) or Session(RunJournal(None, seed=0))
+        live = config.pluginmanager.get_plugin("kingslayer-live")
         planned = {test: test.repetition() for test in tests}
-        with ExitStack() as stack:
-            stack.enter_context(chdir(tests[0].project))
+        with chdir(tests[0].project), scheduler.exit_if_lost(scheduler.address_of(config)):
             runnable = self._validate(planned, config)
-
-            stack.enter_context(scheduler.exit_if_lost(scheduler.address_of(config)))
-            pool = stack.enter_context(_pool(config, runnable))
-            batch = config.stash.get(BATCH, None)
-            live = config.pluginmanager.get_plugin("kingslayer-live")
-            if batch:
-                self._limit(runnable, batch)
-            for outcome in repeat(pool, runnable, journal=batch.journal if batch else None):
-                if isinstance(live, LiveProgress):
-                    undecided = [case for case in runnable if case.running or case.wants_run]
-                    live.show_cases(outcome.summary, len(undecided))
-            self._is_stopped = pool.is_stopped
-        if batch:
+            if session.journal.can_resume:
+                self._limit(runnable, session.budget)
+            with _pool(config, runnable) as pool:
+                for attempts in session.run(Cases(runnable, session.journal), pool):
+                    if isinstance(live, LiveProgress) and attempts.outcomes:
+                        undecided = [case for case in runnable if case.running or case.wants_run]
+                        live.status.show_cases(attempts.outcomes[-1].summary, len(undecided))
+                self._is_stopped = pool.is_stopped
+        if session.bugs:
             for repetition in runnable:
-                batch.notice_case(repetition)
+                session.bugs.notice_case(repetition)
 
-    def _limit(self, repetitions: Sequence[Repetition], batch: Batch) -> None:
+    def _limit(self, repetitions: Sequence[Repetition], budget: Budget) -> None:
         """Give all cases together one share of the budget, or all of it if the session has no suite."""
         if self._spared_s is None:
-            self._spared_s = batch.left_s() - batch.cases_s_max if batch.cases_s else 0.0
-            batch.cases_s = 0.0
+            self._spared_s = budget.left_s() - budget.cases_s_max if budget.cases_s else 0.0
+            budget.cases_s = 0.0
         spared_s = self._spared_s
         for repetition in repetitions:
-            repetition.is_late = lambda: batch.left_s() <= spared_s or batch.is_search_over()
+            repetition.is_late = lambda: budget.left_s() <= spared_s or budget.is_search_over()
 
     def _validate(self, planned: dict[CaseTest, Repetition], config: pytest.Config) -> list[Repetition]:
         """Return the cases that can run here. Each other case gets its error as its result, and fails alone."""
@@ -233,15 +192,6 @@ class Regressions:
                 self._results[test] = repetition  # its runs fill it in
                 possible.append(repetition)
         return possible
-
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Add a case's result to its report, as plain data. pytest-xdist sends it to its controller."""
-        report = yield
-        if isinstance(item, CaseTest) and item.replayed and report.when == "call":
-            vars(report)["replayed"] = msgspec.json.encode(item.replayed).decode()
-            vars(report)["kingslayer_advice"] = visible(item.replayed.advice())
-        return report
 
 
 def _needs_real_cluster(config: RunConfig) -> bool:
@@ -263,19 +213,9 @@ def _neighbours(test: CaseTest) -> list[CaseTest]:
 
 def _pool(config: pytest.Config, repetitions: Sequence[Repetition]) -> RunPool:
     """Return a pool with as many parallel runs as the user asks for, or else as the machine sustains."""
-    store = options.store(config)
-    jobs = options.value(config, "--cluster-jobs") or ""
-    headroom = None
     # pytest-xdist is parallel already. `can_look` says whether the machine's load can be measured.
-    if options.is_xdist_worker(config) or not can_look():
-        count = 1
-    elif jobs.isdecimal() and int(jobs):
-        count = int(jobs)
-    else:
-        count = cpus()
-        # A simulation keeps one CPU busy. Real clusters mostly wait, so their number follows the load.
-        if any(_needs_real_cluster(repetition.config) for repetition in repetitions):
-            headroom = Headroom(count)
-
-    slots = (lambda: min(headroom.slots(), JOBS_MAX)) if headroom else None
-    return scheduler.executor_of(config, count).pool(store, scheduler.log, slots)
+    jobs = 1 if options.is_xdist_worker(config) or not can_look() else scheduler.jobs_of(config)
+    # A simulation keeps one CPU busy. Real clusters mostly wait, so their number follows the load.
+    adapts = not jobs and any(_needs_real_cluster(repetition.config) for repetition in repetitions)
+    headroom = scheduler.headroom() if adapts else None
+    return scheduler.executor_of(config, jobs or cpus()).pool(options.store(config), scheduler.log, headroom)

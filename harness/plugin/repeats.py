@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from kingslayer.harness.plugin.text import near, runs_of
+from kingslayer.harness.plugin import handed_in
 from kingslayer.harness.run.store import REPORT
 from kingslayer.harness.session.findings import FoundBug
+from kingslayer.harness.session.views.messages import near
 from kingslayer.text.printable import one_line
 from kingslayer.workloads import suite
 
@@ -25,7 +26,8 @@ def shorten_repeats(failures: Iterable[pytest.TestReport], bugs: Sequence[FoundB
     for report in failures:
         if not report.nodeid.startswith(f"{suite.__name__}::"):
             continue
-        stores = {run.store for run in runs_of(report.user_properties) if run.verdict == "invalid"}
+        runs = handed_in.of_report(report).runs
+        stores = {run.outcome.summary.store or "" for run in runs if run.verdict == "invalid"}
         of_run = [bug for bug in bugs if not stores.isdisjoint(bug.stores)]
         proved = [bug for bug in of_run if _is_proved_by(report, bug)]
         unnamed = [bug for bug in of_run if bug not in named]

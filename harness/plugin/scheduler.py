@@ -1,4 +1,4 @@
-"""Connects a session to the dask scheduler of `--cluster-scheduler`."""
+"""Says where the runs of a session execute: here, or on the dask workers of `--cluster-scheduler`."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ import pytest
 from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.clusters.packages.shipment import UnlistedFiles
 from kingslayer.harness.plugin import options
+from kingslayer.harness.session.pool.headroom import Headroom, cpus
 from kingslayer.harness.session.pool.place import ExecutorConfig, Fleet, connect
 from kingslayer.harness.session.pool.pool import MANY_RUNS
 from kingslayer.platforms.needs import require_posix
 
 FLAG: Final = "--cluster-scheduler"
+JOBS_MAX: Final = 8
+"""The maximum number of parallel clusters. More would save little time, and could exhaust memory at start-up."""
 _FLEET: Final = pytest.StashKey[Fleet]()
 
 
@@ -25,14 +28,22 @@ def address_of(config: pytest.Config) -> str:
     return options.value(config, FLAG) or ""
 
 
-def fleet_of(config: pytest.Config) -> Fleet | None:
-    """Return the session's dask workers; None if the runs stay on this machine."""
-    return config.stash.get(_FLEET, None)
-
-
 def executor_of(config: pytest.Config, jobs: int) -> ExecutorConfig:
     """Return where the session's runs execute: on its dask workers, or here with `jobs` at a time."""
-    return ExecutorConfig(jobs, address_of(config), fleet_of(config))
+    return ExecutorConfig(jobs, address_of(config), config.stash.get(_FLEET, None))
+
+
+def jobs_of(config: pytest.Config) -> int | None:
+    """Return the value of `--cluster-jobs`. Raise pytest.UsageError if it is wrong."""
+    jobs = options.value(config, "--cluster-jobs")
+    if jobs is not None and not (jobs.isdecimal() and int(jobs)):
+        raise pytest.UsageError(f"--cluster-jobs={jobs} is not valid: give a whole number of 1 or more")
+    return int(jobs) if jobs else None
+
+
+def headroom() -> Headroom:
+    """Return what lets the number of clusters follow the machine's load."""
+    return Headroom(cpus(), jobs_max=JOBS_MAX)
 
 
 def log(line: str) -> None:

@@ -1,11 +1,10 @@
-"""The results of a batch as data: which findings are new, which are known, and which did not appear."""
+"""The bugs of a session as data: which are new, which are known, and which did not appear. Pure functions."""
 
 from __future__ import annotations
 
 import os
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from enum import Enum, auto
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -16,15 +15,12 @@ from kingslayer.harness.bugs.chances import could_show
 from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.bugs.published import resemblance
 from kingslayer.harness.bugs.sightings import BugSighting, SightedBug, grouped
-from kingslayer.harness.session import campaign
-from kingslayer.harness.session.hindrance import hindered
 from kingslayer.harness.session.outcome import Outcome, is_judged
 from kingslayer.harness.session.record import Replayed
 from kingslayer.harness.session.unshrunk import Tried
-from kingslayer.harness.session.views.omissions import excused
+from kingslayer.harness.session.views.rows import Row
 from kingslayer.harness.session.written_cases import WrittenCase
 from kingslayer.history.kinds import about
-from kingslayer.history.verdict import EXIT_CODES
 from kingslayer.options.limits import cut
 from kingslayer.reports.failure import shrink_command
 from kingslayer.reports.words import amount
@@ -34,23 +30,6 @@ WHY_CHARS_MAX: Final = 300
 
 
 WITHOUT_FAULTS: Final = "It also occurs without faults: "
-
-
-class BatchStatus(Enum):
-    """How a batch has ended. Each front end has its own words and exit codes for these."""
-
-    FAILED = auto()
-    UNFINISHED = auto()
-    UNTESTED = auto()
-    PASSED = auto()
-
-
-_CODE_OF_STATUS: Final = {
-    BatchStatus.FAILED: 1,
-    BatchStatus.UNFINISHED: 130,
-    BatchStatus.UNTESTED: 4,
-    BatchStatus.PASSED: 0,
-}
 
 
 class FoundBug(Known, frozen=True, kw_only=True):
@@ -65,7 +44,7 @@ class FoundBug(Known, frozen=True, kw_only=True):
         anomaly: the position of the first occurrence among the anomalies in its run's report, from 1.
         name: what a description calls the system, if not by the name of its file.
         excused: the number of reported anomalies that its mark has excused.
-        case: the file of the case to which the batch has shrunk it.
+        case: the file of the case to which the session has shrunk it.
         whole_case: the file of the case that repeats one of its runs, if it has no shrunk case.
         is_back: it is the own bug of a regression case, and no other run has shown it.
         repeated_by: repeats the test that directed the run of the first occurrence, if one did.
@@ -111,11 +90,11 @@ class FoundBug(Known, frozen=True, kw_only=True):
         return self.repeated_by or shrink_command(os.path.relpath(self.store or "."), self.anomaly)
 
 
-class Results(msgspec.Struct, frozen=True, kw_only=True):
+class Findings(msgspec.Struct, frozen=True, kw_only=True):
     """The content of results.json.
 
     Attributes:
-        is_finished: the campaign ran to completion.
+        is_finished: the session ran to completion.
         verdicts: the number of runs, by verdict.
         known_file: where the known bugs are, relative to the campaign's folder.
         new, known: the bugs that neither an open case nor `known_file` excuses, and the others.
@@ -138,7 +117,7 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
     untested: list[str]
     unjudged: list[str] = []
     excused: str = ""
-    rows: list[campaign.Row]
+    rows: list[Row]
     replayed: list[Replayed] = []
     tried: list[Tried] = []
     hindered: list[str] = []
@@ -159,79 +138,8 @@ class Results(msgspec.Struct, frozen=True, kw_only=True):
         fixed = {finding.source for finding in self.fixed}
         return [finding for finding in self.absent if finding.source not in fixed]
 
-    def status(self, *, has_failed_test: bool = False, has_failed_exit: bool = False) -> BatchStatus:
-        """Return how the batch has ended. Only pytest has the failures that the arguments name."""
-        if self.new or has_failed_test:
-            return BatchStatus.FAILED
-        if not self.is_finished:
-            return BatchStatus.UNFINISHED
-        if self.untested or self.hindered:
-            return BatchStatus.UNTESTED
-        # This comes last, because each of the reasons above also changes pytest's exit code.
-        return BatchStatus.FAILED if has_failed_exit else BatchStatus.PASSED
 
-    def colour(self, status: BatchStatus) -> str:
-        """Return the verdict in whose colour a status is shown. Green needs a valid run."""
-        if status is BatchStatus.PASSED:
-            return "valid" if "valid" in self.verdicts else "known"
-        return "invalid" if status is BatchStatus.FAILED else "unknown"
-
-    @property
-    def exit_code(self) -> int:
-        """The exit code of a night or a hunt."""
-        return _CODE_OF_STATUS[self.status()]
-
-    @property
-    def strict_exit_code(self) -> int:
-        """The exit code of a campaign from flags. It also fails for a single unjudged run."""
-        unjudged = [verdict for verdict in ("error", "unknown") if verdict in self.verdicts]
-        if unjudged and self.is_finished and not self.new:
-            return EXIT_CODES[unjudged[0]]
-        return self.exit_code
-
-
-def results_of(
-    outcomes: Sequence[Outcome],
-    sightings: Sequence[BugSighting],
-    known: Sequence[Known],
-    *,
-    verdicts: Iterable[str],
-    seconds: float,
-    is_finished: bool,
-    untested: Iterable[str],
-    replayed: Sequence[Replayed],
-    tried: Sequence[Tried],
-    written: Sequence[WrittenCase] = (),
-    uncounted: Sequence[Outcome] = (),
-    known_file: str = "",
-) -> Results:
-    """Return the results of a session, a night, a campaign or a hunt.
-
-    Args:
-        verdicts: the label under which each outcome is counted.
-        written: the cases in the folder of the batch.
-        uncounted: further runs, which only add to the bugs and their rates.
-    """
-    new, appeared, absent = sort_findings([*outcomes, *uncounted], sightings, known)
-    return Results(
-        is_finished=is_finished,
-        minutes=round(seconds / 60, 1),
-        verdicts=dict(Counter(verdicts).most_common()),
-        known_file=known_file,
-        new=[_with_case(finding, tried, written) for finding in new],
-        known=appeared,
-        absent=absent,
-        untested=sorted(untested),
-        unjudged=why_unjudged(outcomes),
-        excused=excused(outcomes),
-        rows=campaign.rows(sorted(outcomes, key=lambda outcome: outcome.combination)),
-        replayed=_unrefuted(replayed, appeared),
-        tried=list(tried),
-        hindered=hindered(outcomes, sightings),
-    )
-
-
-def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
+def unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> list[Replayed]:
     """Return the results of the regression cases, without those that other runs contradict.
 
     An open case is dropped if any run has seen its bug. "Seems fixed" is dropped unless it holds on all builds.
@@ -242,7 +150,7 @@ def _unrefuted(replayed: Sequence[Replayed], appeared: Sequence[FoundBug]) -> li
     return [result for result in unseen if not (result.seems_fixed and result.entry.source in unfixed_on_some_build)]
 
 
-def _with_case(finding: FoundBug, tried: Sequence[Tried], written: Sequence[WrittenCase]) -> FoundBug:
+def with_case(finding: FoundBug, tried: Sequence[Tried], written: Sequence[WrittenCase]) -> FoundBug:
     """Return a new bug with the file of its shrunk case, or else of the case that was written when it appeared."""
     if shrunk := _shrunk_case(finding, tried):
         return replace(finding, case=shrunk)

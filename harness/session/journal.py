@@ -1,10 +1,10 @@
-"""The journal of a batch, in its folder in the store. It records each finished run, so that the batch can resume."""
+"""The journal of a session, runs.jsonl: one line for each finished run. A session resumes from it."""
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,19 +14,21 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, HistoryError, UsageError
+from kingslayer.harness.request import Request
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history.verdict import Summary
 from kingslayer.migrations.format_version import decoded, stamped
 from kingslayer.migrations.records import upgraded_config
+from kingslayer.options.config import RunConfig
 from kingslayer.platforms.files import lock, point_link
 from kingslayer.release import VERSION
 
 NIGHT: Final = "night-"
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
-"""The marker file of a campaign that can be resumed. It is deleted when the campaign finishes."""
+"""The marker file of a session that can be resumed. It is deleted when the session finishes."""
 RUNS: Final = "runs.jsonl"
 
 
@@ -45,6 +47,22 @@ class JournalLine(msgspec.Struct, omit_defaults=True):
     case: str = ""
     label: str = ""
 
+    @classmethod
+    def of(cls, request: Request, outcome: Outcome, elapsed_s: float) -> JournalLine:
+        """Return the line of a request's run."""
+        label = f"{request.seed_offset} {request.test}" if request.test else ""
+        return cls(elapsed_s, outcome, request.case, label)
+
+    @property
+    def test(self) -> str:
+        """The id of the suite's test that has asked for the run, if one has."""
+        return self.label.partition(" ")[2]
+
+    @property
+    def seed_offset(self) -> int:
+        """The increase of that test's seed."""
+        return int(self.label.partition(" ")[0] or 0)
+
 
 def lines_in(data: bytes, folder: Path) -> list[JournalLine]:
     """Return the runs in the content of a folder's journal. A kill may have cut the last line off."""
@@ -53,89 +71,138 @@ def lines_in(data: bytes, folder: Path) -> list[JournalLine]:
     return [replace(line, outcome=in_store(line.outcome, folder.parent)) for line in lines]
 
 
+def key_of(config: RunConfig) -> bytes:
+    """Return a hashable key of a run. It ignores `trial_facets`, which only adds a check of the description."""
+    return msgspec.json.encode(replace(config, trial_facets=()), order="sorted")
+
+
 class RunJournal:
-    """The append-only record of a campaign's finished runs.
+    """The append-only record of a session's finished runs.
+
+    Args:
+        folder: where the file is; None keeps the runs only in memory.
+        earlier: the lines from before an interruption; None if the session cannot resume.
+        clock: returns the time in seconds.
 
     Attributes:
-        seed: the seed of the first run.
-        outcomes: the finished runs, in order of completion, except those of regression cases.
-        of_cases: the finished runs of each regression case.
-        labels: the names under which runs were added.
-        elapsed_s: the campaign's running time when the last run finished.
-        start_s: the campaign's start by `time.monotonic`, shifted forward to exclude interruptions.
+        seed: the seed of the session.
+        lines: all finished runs, in order of completion.
+        outcomes: their outcomes, except those of regression cases.
+        of_cases: the outcomes of each regression case.
+        elapsed_s: the session's running time when the last run finished.
     """
 
-    def __init__(self, folder: Path, seed: int, file: BinaryIO) -> None:
-        self.folder = folder
+    def __init__(
+        self,
+        folder: Path | None,
+        seed: int,
+        earlier: Sequence[JournalLine] | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._folder = folder
         self.seed = seed
-        self._file = file
+        self.can_resume = earlier is not None
+        self.lines: list[JournalLine] = []
         self.outcomes: list[Outcome] = []
         self.of_cases: dict[str, list[Outcome]] = {}
-        self.labels: list[str] = []
-
-        file.seek(0)
-        data = file.read()
-        try:
-            lines = lines_in(data, folder)
-        except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
-            raise HistoryError(
-                f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
-                f"remove {folder / UNFINISHED} to start over",
-            ) from None
-        for line in lines:
+        self._by_key: dict[bytes, Outcome] = {}
+        for line in earlier or ():
             self._keep(line)
-        file.truncate(data.rfind(b"\n") + 1)
-        self.elapsed_s = lines[-1].elapsed_s if lines else 0.0
-        self.start_s = time.monotonic() - self.elapsed_s
+
+        self.elapsed_s = self.lines[-1].elapsed_s if self.lines else 0.0
+        self._clock = clock
+        self._start_s = clock() - self.elapsed_s
+
+    @property
+    def folder(self) -> Path:
+        """The folder of the session."""
+        assert self._folder is not None, "this journal is only in memory"
+        return self._folder
 
     def greeting(self) -> str:
-        """Return a log line that says whether the campaign is starting or resuming."""
-        runs = len(self.outcomes) + sum(map(len, self.of_cases.values()))
-        if not runs:
+        """Return a log line that says whether the session is starting or resuming."""
+        if not self.lines:
             return f"beginning {self.folder}"
-        return f"resuming {self.folder} after run {runs}; remove its {UNFINISHED} to start over"
+        return f"resuming {self.folder} after run {len(self.lines)}; remove its {UNFINISHED} to start over"
 
     def now_s(self) -> float:
-        """Return the campaign's running time in seconds, excluding interruptions."""
-        return time.monotonic() - self.start_s
+        """Return the session's running time in seconds, excluding interruptions."""
+        return self._clock() - self._start_s
+
+    def count_until(self, elapsed_s: float) -> None:
+        """Count time that the session has used after its last run, and before an interruption."""
+        self._start_s -= max(0.0, elapsed_s - self.elapsed_s)
+
+    def outcome_of(self, config: RunConfig) -> Outcome | None:
+        """Return the outcome of a run with these settings, unless there is none or a regression case has asked."""
+        return self._by_key.get(key_of(config))
 
     def _keep(self, line: JournalLine) -> None:
-        """Add a line of the journal to the outcomes and labels in memory."""
+        self.lines.append(line)
         if line.case:
             self.of_cases.setdefault(line.case, []).append(line.outcome)
         else:
             self.outcomes.append(line.outcome)
-        if line.label:
-            self.labels.append(line.label)
+            self._by_key[key_of(line.outcome.config)] = line.outcome
 
-    def add(self, outcome: Outcome, *, case: str = "", label: str = "") -> None:
-        """Add a run, and flush it to the disk."""
+    def add(self, request: Request, outcome: Outcome) -> None:
+        """Add a run, and flush it to the disk.
+
+        Raises:
+            OSError: it cannot be written, and the session may have to resume from it.
+        """
         self.elapsed_s = self.now_s()
-        line = JournalLine(self.elapsed_s, outcome, case, label)
+        line = JournalLine.of(request, outcome, self.elapsed_s)
         self._keep(line)
-        self._file.write(stamped(line) + b"\n")
-        self._file.flush()
-        os.fsync(self._file)
+        if self._folder is None:
+            return
+        try:
+            with (self._folder / RUNS).open("ab") as file:
+                file.write(stamped(line) + b"\n")
+                file.flush()
+                os.fsync(file)
+        except OSError:
+            if self.can_resume:  # otherwise the results are in memory, and say so if they cannot be written
+                raise
 
     def finish(self) -> None:
-        """Mark the campaign as finished, so that the next command starts a new one instead of resuming."""
+        """Mark the session as finished, so that the next command starts a new one instead of resuming."""
         (self.folder / UNFINISHED).unlink(missing_ok=True)
+
+
+def new_folder(store: Path, prefix: str) -> Path:
+    """Return the folder for a session that begins now."""
+    name = f"{prefix}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
+    return store / (name[:-3] if prefix == NIGHT else name)  # a night's name ends in milliseconds
+
+
+def _earlier_lines(file: BinaryIO, folder: Path) -> list[JournalLine]:
+    """Return the runs in an open journal, and remove a last line that a kill has cut off."""
+    file.seek(0)
+    data = file.read()
+    try:
+        lines = lines_in(data, folder)
+    except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
+        raise HistoryError(
+            f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
+            f"remove {folder / UNFINISHED} to start over",
+        ) from None
+    file.truncate(data.rfind(b"\n") + 1)
+    return lines
 
 
 @contextmanager
 def open_journal(
     store: Path, night: msgspec.Struct, seed: int, build: str = "", prefix: str = NIGHT
 ) -> Iterator[RunJournal]:
-    """Open the journal of an unfinished batch with the same settings, build and kingslayer, or start a new one.
+    """Open the journal of an unfinished session with the same settings, build and kingslayer, or start a new one.
 
     Raises:
         UsageError: another command is running this campaign.
         HistoryError: its journal is damaged, or a later release has an unfinished campaign in the store.
         ClusterError: the store cannot be written.
     """
-    name = f"{prefix}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
-    new_folder = store / (name[:-3] if prefix == NIGHT else name)  # a night's name ends in milliseconds
-    folder = new_folder
+    folder = store
     try:
         with ExitStack() as stack:
             for folder, earlier_seed in _unfinished(store, night, build, prefix):
@@ -148,8 +215,8 @@ def open_journal(
                 if (folder / UNFINISHED).exists():  # it may have finished before we got the lock
                     seed = earlier_seed
                     break
-            else:  # no batch can be resumed
-                folder = new_folder
+            else:  # no session can be resumed
+                folder = new_folder(store, prefix)
                 RunFolder(folder).write(".write-test", "").unlink()
                 # The lock comes first. Otherwise another session could take this one for an interrupted one.
                 file = stack.enter_context(_locked(folder))
@@ -158,7 +225,7 @@ def open_journal(
             if prefix == NIGHT:
                 (folder / LATEST).unlink(missing_ok=True)  # a kill may have left it behind
                 point_link(store / LATEST, Path(folder.name), spare=folder / LATEST)
-            yield RunJournal(folder, seed, file)
+            yield RunJournal(folder, seed, _earlier_lines(file, folder))
     except OSError as error:
         raise ClusterError(
             f"the batch of runs in {folder} cannot continue: {error}",
@@ -190,7 +257,7 @@ def in_store(outcome: Outcome, store: Path) -> Outcome:
 
 
 def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> Iterator[tuple[Path, int]]:
-    """Yield the folder and the seed of each unfinished batch with these settings, the newest first."""
+    """Yield the folder and the seed of each unfinished session with these settings, the newest first."""
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)

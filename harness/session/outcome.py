@@ -1,4 +1,4 @@
-"""The outcome of one run in a batch."""
+"""The outcome of one run: what a session knows about it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HistoryError, UsageError
+from kingslayer.api.errors import HistoryError, UsageError, problem_of
 from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.bugs.sightings import BugSighting, sightings_of
+from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.stalls import stalls
@@ -26,7 +27,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
     Attributes:
         variant: a label that distinguishes configurations with the same system, workload and faults.
-        faults: overrides the name of the faults in its row, such as the main family in a hunt.
+        faults: in some stored hunts, the name of the faults in its row.
         processor_s: the CPU time of its process tree, without servers in containers or on other hosts.
         is_refused: the run is not possible as configured. The error of the summary says why.
         others: the summaries of a test's other runs that had an anomaly or a checker crash. `summary` is its worst run.
@@ -49,6 +50,38 @@ class Outcome(msgspec.Struct, frozen=True):
     def of_error(cls, config: RunConfig, error: str) -> Outcome:
         """Return the outcome of a run that gave no summary."""
         return cls(config, Summary.of_problem(Problem(Cause.HARNESS_FAILED, error), config.seed))
+
+    @classmethod
+    def of_exception(cls, config: RunConfig, error: BaseException) -> Outcome:
+        """Return the outcome of a run that an exception has ended."""
+        summary = Summary.of_problem(problem_of(error, with_hint=True), config.seed)
+        return cls(config, summary, is_refused=isinstance(error, UsageError))
+
+    @classmethod
+    def of_result(cls, result: Result, seconds: float) -> Outcome:
+        """Return the outcome of a run that this process has done."""
+        return cls(result.record.config, replace(result.summary, store=str(result.folder.path)), seconds)
+
+    def result(self) -> Result | None:
+        """Read the run from its folder; None if it has stored none, or if that is gone."""
+        if not self.summary.store:
+            return None
+        folder = RunFolder(Path(self.summary.store))
+        record = folder.record()
+        return Result(folder, folder.history(), self.summary, record) if record else None
+
+    @property
+    def is_unfit(self) -> bool:
+        """Whether the run has only shown that this system cannot have one of its faults."""
+        if self.summary.store or not self.summary.problems:
+            return False
+        problem = self.summary.problems[0]
+        return bool(problem.family) and problem.cause in (Cause.REFUSED, Cause.CONTRACT_BROKEN)
+
+    @property
+    def has_failed_boot(self) -> bool:
+        """Whether the run has ended at its boot, by an error or by a crash."""
+        return any(problem.cause is Cause.BOOT_FAILED for problem in self.summary.problems)
 
     def stored(self, files: Mapping[str, bytes], store: Path) -> Outcome:
         """Write the files of a remote run into a store, and return the outcome with its new folder."""

@@ -1,10 +1,12 @@
-"""The record of a pytest session, in store/session-<time>/session.json."""
+"""The record of a session: its tests or rows, with their runs, and its marks. pytest stores it as session.json."""
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from enum import Enum
 from pathlib import Path
 from typing import Final, Literal
 
@@ -15,6 +17,7 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.bugs.cases import known_line
 from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.bugs.replay.repetition import CaseResult, Repetition
+from kingslayer.harness.bugs.sightings import BugSighting
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.journal import RUNS, JournalLine, in_store, lines_in
@@ -39,10 +42,21 @@ UNREACHED: Final = "the session ended before the test was done"
 PytestOutcome = Literal["failed", "passed", "xfailed", "skipped", "not run"]
 
 
+class Tolerance(Enum):
+    """How many runs of a session may stay without a verdict."""
+
+    BY_TEST = "by test"
+    """Each test has decided that for its runs."""
+    HALF_OF_ROW = "half of each row"
+    HALF_OF_ALL = "half of all"
+    NONE = "none"
+
+
 class RecordedRun(msgspec.Struct, frozen=True):
-    """One workload run within a pytest test.
+    """One run of a test or a row.
 
     Attributes:
+        test: the id of the test that repeats it, as pytest accepts that id.
         is_known: all its anomalies are documented bugs.
         is_unreported: only the journal has it, so how its test has ended says nothing about it.
     """
@@ -51,6 +65,21 @@ class RecordedRun(msgspec.Struct, frozen=True):
     is_scenario: bool = False
     is_known: bool = False
     is_unreported: bool = False
+    test: str = ""
+
+    @classmethod
+    def of(cls, outcome: Outcome, sightings: Sequence[BugSighting], test: str = "") -> RecordedRun:
+        """Return a run whose anomalies have been compared with the marks."""
+        is_scenario = False
+        with suppress(UsageError):  # a scenario's file may be wrong or gone, which must not break the page
+            is_scenario = scenarios.scenario_in(outcome.config.nemesis) is not None
+        is_known = bool(sightings) and all(sighting.known for sighting in sightings)
+        return cls(outcome, is_scenario, is_known, test=test)
+
+    @property
+    def verdict(self) -> str:
+        """Its verdict, or "known" if it is invalid only for known bugs."""
+        return "known" if self.is_known else self.outcome.summary.verdict
 
 
 class Replayed(msgspec.Struct, frozen=True):
@@ -90,11 +119,12 @@ class Replayed(msgspec.Struct, frozen=True):
 
 
 class RecordedTest(msgspec.Struct, frozen=True):
-    """A test that uses the cluster, or any test that failed.
+    """A test that uses the cluster, any test that failed, or a row of a night.
 
     Attributes:
         why: the message of its failure or skip.
         marks: the anomalies that it names with `expect_anomaly`.
+        is_idle: it has neither started the cluster nor asked for the fixture `cluster`.
     """
 
     id: str
@@ -103,6 +133,7 @@ class RecordedTest(msgspec.Struct, frozen=True):
     runs: tuple[RecordedRun, ...] = ()
     replayed: Replayed | None = None
     marks: tuple[Known, ...] = ()
+    is_idle: bool = False
 
     @property
     def is_regression_case(self) -> bool:
@@ -126,10 +157,10 @@ class Scope(msgspec.Struct, frozen=True):
 
 
 class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of session.json.
+    """All that the result of a session depends on.
 
     Attributes:
-        system: the system's name and version, such as "etcd:3.5.1".
+        system: the system's name and version, such as "etcd:3.5.1"; empty for a night, which may have many.
         header: the system, the nodes, the backend and the seed, in one line.
         exit_code: pytest's exit code; None while pytest runs, or if it was killed.
         stopped: why the session ended early.
@@ -139,6 +170,9 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
         known: the open cases, and the entries of known.toml.
         tried: the results of shrinking the new bugs.
         cut: for how many tests of the short suite the budget left no time.
+        knows_published: whether the bugs in docs/findings.md count as known.
+        needs_evidence: whether the session fails if it has tested nothing.
+        known_file: where the marks of a night are, relative to its folder.
         written: the cases in the session's folder. They are not stored here: `read_record` looks for them.
     """
 
@@ -148,14 +182,23 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float = 0.0
     exit_code: int | None = None
     stopped: str = ""
-    cases: tuple[RecordedTest, ...] = ()
+    tests: tuple[RecordedTest, ...] = msgspec.field(default=(), name="cases")
     promises: dict[str, str] = {}
     own_promises: dict[str, str] = {}
     is_whole: bool = False
     known: tuple[Known, ...] = ()
     tried: tuple[Tried, ...] = ()
     cut: int = 0
+    tolerance: Tolerance = Tolerance.BY_TEST
+    knows_published: bool = True
+    needs_evidence: bool = True
+    known_file: str = ""
     written: tuple[WrittenCase, ...] | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def has_tests(self) -> bool:
+        """Whether tests have asked for its runs. A night or a hunt has rows instead, which only group them."""
+        return self.tolerance is Tolerance.BY_TEST
 
 
 def sessions_in(path: Path) -> list[Path]:
@@ -190,9 +233,9 @@ def read_record(folder: Path) -> SessionRecord:
         HistoryError: it is damaged, or newer than this release.
     """
 
-    def moved(case: RecordedTest) -> RecordedTest:
-        runs = (replace(run, outcome=in_store(run.outcome, folder.parent)) for run in case.runs)
-        return replace(case, runs=tuple(runs))
+    def moved(test: RecordedTest) -> RecordedTest:
+        runs = (replace(run, outcome=in_store(run.outcome, folder.parent)) for run in test.runs)
+        return replace(test, runs=tuple(runs))
 
     def moved_case(tried: Tried) -> Tried:
         test = tried.test and str(folder / CASES / Path(tried.test).name)
@@ -201,41 +244,42 @@ def read_record(folder: Path) -> SessionRecord:
     try:
         with RunFolder(folder).open(RECORD) as file:
             record = decoded(file.read(), SessionRecord, folder / RECORD)
-        record = replace(record, cases=tuple(map(moved, record.cases)), tried=tuple(map(moved_case, record.tried)))
+        record = replace(record, tests=tuple(map(moved, record.tests)), tried=tuple(map(moved_case, record.tried)))
         record = replace(record, written=tuple(written_in(folder)))
         if not (folder / RUNS).exists():
             return record
         with RunFolder(folder).open(RUNS) as file:
-            return _with_journal(record, lines_in(file.read(), folder))
+            return with_journal(record, lines_in(file.read(), folder))
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
         hint = "download the artifact again, or repeat the session"
         raise HistoryError(f"cannot read {folder / RECORD}: {error}", hint) from None
 
 
-def _with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> SessionRecord:
-    """Return the record with the finished runs that no test has reported."""
-    tests = {test.id: test for test in record.cases}
-    reported = {_identity(run.outcome) for test in record.cases for run in test.runs}
+def with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> SessionRecord:
+    """Return a record with the finished runs that no test has reported. In a night or a hunt, that is all of them."""
+    tests = {test.id: test for test in record.tests}
+    reported = {_identity(run.outcome) for test in record.tests for run in test.runs}
     # The test of a regression case reports only the runs that decide it.
     has_reported_cases = record.exit_code is not None and not record.stopped
     unreported = defaultdict(list)
     for line in lines:
-        if line.case and has_reported_cases:
-            continue
         outcome = line.outcome
-        if outcome.summary.store and not os.path.exists(outcome.summary.store):
+        if (line.case and has_reported_cases) or (line.test and outcome.is_unfit):
+            continue
+        # A night shows a bug even if its folder is gone, and tells its runs by their folders.
+        if record.has_tests and outcome.summary.store and not os.path.exists(outcome.summary.store):
             outcome = replace(outcome, summary=replace(outcome.summary, store=None))
 
-        test = tests.get(_test_of(line))
-        is_unfit = test is not None and test.state == "skipped" and outcome.summary.verdict == "error"
-        if not is_unfit and reported.isdisjoint([_identity(outcome), _identity(line.outcome)]):
-            unreported[_test_of(line)].append(_unreported_run(outcome, record, is_of_suite=not line.case))
+        name = _test_of(line, record)
+        was_skipped = name in tests and tests[name].state == "skipped" and outcome.summary.verdict == "error"
+        if not was_skipped and reported.isdisjoint([_identity(outcome), _identity(line.outcome)]):
+            unreported[name].append(_unreported_run(outcome, record, is_of_case=bool(line.case)))
 
     for name, runs in unreported.items():
         test = tests.get(name, RecordedTest(name, "not run", UNREACHED))
         tests[name] = replace(test, runs=(*test.runs, *runs))
     seconds = max([record.seconds, *(line.elapsed_s for line in lines)])
-    return replace(record, cases=tuple(tests.values()), seconds=seconds)
+    return replace(record, tests=tuple(tests.values()), seconds=seconds)
 
 
 def _identity(outcome: Outcome) -> tuple[str | None, int, str]:
@@ -243,18 +287,18 @@ def _identity(outcome: Outcome) -> tuple[str | None, int, str]:
     return outcome.summary.store, outcome.config.seed, outcome.config.workload
 
 
-def _test_of(line: JournalLine) -> str:
-    """Return the id of the test that would have reported a run."""
+def _test_of(line: JournalLine, record: SessionRecord) -> str:
+    """Return the id of the test that would have reported a run, or the name of its row."""
     if line.case:
         return _UNREPORTED_CASES
-    seed_offset, _, test = line.label.partition(" ")
-    return test if seed_offset == "0" else FURTHER_SEEDS
+    if not record.has_tests:
+        return " ".join(line.outcome.combination)
+    return FURTHER_SEEDS if line.seed_offset else line.test
 
 
-def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_suite: bool) -> RecordedRun:
-    sightings = outcome.sightings(record.known, with_published=True)
-    is_known = bool(sightings) and all(sighting.known for sighting in sightings) and not outcome.summary.has_crashed
-    is_scenario = any(name in scenarios.FILES for name in outcome.config.nemesis)
-    if is_of_suite and record.system != outcome.config.system_and_version():
+def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_case: bool) -> RecordedRun:
+    sightings = outcome.sightings(record.known, with_published=record.knows_published or is_of_case)
+    may_hide_more = record.has_tests and outcome.summary.has_crashed  # a night counts that crash as untested
+    if not is_of_case and record.system not in ("", outcome.config.system_and_version()):
         outcome = replace(outcome, name=record.system)
-    return RecordedRun(outcome, is_scenario, is_known, is_unreported=True)
+    return replace(RecordedRun.of(outcome, [] if may_hide_more else sightings), is_unreported=True)

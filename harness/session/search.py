@@ -16,7 +16,7 @@ from kingslayer.clusters.backends.choice import SIMULATED
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.registry import is_simulated
 from kingslayer.harness.run.observer import Observer, Quiet, Result
-from kingslayer.harness.session.pool.driver import GIVE_UP_AFTER, SearchAborted, drive
+from kingslayer.harness.session.pool.driver import GIVE_UP_AFTER, SearchAborted, unless_hopeless
 from kingslayer.harness.session.pool.local_executor import LocalExecutor, usual_jobs
 from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.history.verdict import Summary
@@ -88,7 +88,7 @@ def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
         KeyboardInterrupt: it was interrupted.
     """
     with RunPool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
-        yield from (outcome.summary for outcome in drive(pool, configs) if not pool.is_stopped)
+        yield from (outcome.summary for outcome in pool.in_order(configs) if not pool.is_stopped)
         if pool.is_stopped:
             raise KeyboardInterrupt
 
@@ -112,7 +112,7 @@ def _worst(
 
     with RunPool(LocalExecutor(None, usual_jobs([first]))) as pool:
         try:
-            for outcome in drive(pool, configs, until_s=until_s, is_search=True):
+            for outcome in unless_hopeless(pool.in_order(configs, until_s)):
                 if pool.is_stopped:
                     break
                 verdicts[outcome.summary.verdict] += 1

@@ -23,9 +23,9 @@ from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RUN, RunFolder
 from kingslayer.harness.session import record as sessions
-from kingslayer.harness.session.findings import FoundBug, Results, sort_findings
+from kingslayer.harness.session.findings import Findings, FoundBug, sort_findings
 from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.unshrunk import CASES
 from kingslayer.harness.session.views.files import JSON
 from kingslayer.harness.session.whole_cases import is_case_of, write_unshrunk
@@ -46,7 +46,7 @@ def new_findings(folder: Path) -> list[FoundBug]:
 
 def _all_new_findings(folder: Path) -> list[FoundBug]:
     if (folder / sessions.RECORD).exists():
-        return Overview([sessions.read_record(folder.resolve())]).results.new
+        return result_of(sessions.read_record(folder.resolve())).new
     if (folder / RUN).exists():
         sightings = _sightings_in(folder, ())
         outcomes = [Outcome(sighting.config, sighting.summary) for sighting in sightings[:1]]
@@ -94,8 +94,8 @@ def _folders_of(finding: FoundBug) -> list[Path]:
     return [Path(name) for name in finding.stores or [finding.store] if name and Path(name, RUN).exists()]
 
 
-def _night(folder: Path) -> Results:
-    return decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Results, folder / JSON)
+def _night(folder: Path) -> Findings:
+    return decoded(stored_paths.file_inside(folder, JSON).read_bytes(), Findings, folder / JSON)
 
 
 @contextmanager
@@ -148,7 +148,7 @@ def _recorded_sightings(finding: FoundBug, folder: Path, known: Sequence[Known])
     """Return the sightings of a bug by the verdicts in a session's record, which outlasts the folders of its runs."""
     if not (folder / sessions.RECORD).exists():
         return []
-    outcomes = [run.outcome for test in sessions.read_record(folder.resolve()).cases for run in test.runs]
+    outcomes = [run.outcome for test in sessions.read_record(folder.resolve()).tests for run in test.runs]
     sightings = (sighting for outcome in outcomes for sighting in outcome.sightings(known))
     of_its_runs = (sighting for sighting in sightings if (sighting.summary.store or "") in finding.stores)
     return [sighting for sighting in of_its_runs if _belongs(sighting, finding)]

@@ -68,7 +68,7 @@ def until_decided(
         one_line(f"testing: {config.binary or config.image or config.system_and_version()}{_at('', commit_of(config))}")
     )
     with shared_with_runs(known), ExecutorConfig(jobs).pool(store, log) as pool:
-        for outcome in repeat(pool, [repetition], time.monotonic() + (seconds or SECONDS)):
+        for outcome in repeat(pool, repetition, time.monotonic() + (seconds or SECONDS)):
             log(one_line(f"{len(repetition.outcomes):>4}  {_progress(repetition, outcome)}"))
             if repetition.hits or gives_up(repetition):
                 return repetition

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import itertools
 import math
 from collections import defaultdict
@@ -23,10 +22,7 @@ from kingslayer.harness.bugs.rates import Rate
 from kingslayer.harness.bugs.replay.case_crashes import with_crash_of
 from kingslayer.harness.bugs.sightings import BugSighting, sightings_of
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.session.builds.identity import fingerprint
-from kingslayer.harness.session.journal import RunJournal
 from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.pool.driver import drive
 from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.harness.subjects import is_simulated, kind_of
 from kingslayer.history.history import History
@@ -93,7 +89,7 @@ class Repetition:
             self.config = with_options_of_mark(self.config, bug.promises)
 
     @classmethod
-    def in_batch(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:
+    def in_session(cls, case: RegressionCase, config: RunConfig, *, is_nightly: bool) -> Self:
         """Return the plan of a case's runs in a session, a night or a hunt."""
         factor = NIGHTLY_FACTOR if is_nightly else 1
         runs_max = max(RUNS_MIN, math.floor(factor * CASE_S / max(1.0, case.config.time_limit_s)))
@@ -101,11 +97,6 @@ class Repetition:
         if not case.found.hits:
             runs_max = min(runs_max, factor * UNJUDGED_LEAD)
         return cls(case, config, LUCK_MAX, runs_max)
-
-    def key(self) -> str:
-        """Return the case's name in a journal. It changes with the case's file and with the build."""
-        run = f"{self.case.path} {self.config!r} {fingerprint([self.config])}"
-        return hashlib.sha256(run.encode(errors="replace") + self.case.path.read_bytes()).hexdigest()
 
     @property
     def sightings(self) -> list[BugSighting]:
@@ -305,44 +296,20 @@ def episode_rate(history: History, hits: Sequence[BugSighting]) -> Rate:
 
 
 class _Wanted:
-    """An iterator over the runs that are wanted now. After it has ended, a new outcome can make it go on."""
+    """An iterator over the runs that a case wants now. After it has ended, a new outcome can make it go on."""
 
-    def __init__(self, repetitions: Sequence[Repetition]) -> None:
-        self._repetitions = repetitions
+    def __init__(self, repetition: Repetition) -> None:
+        self._repetition = repetition
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> RunConfig:
-        wanting = [repetition for repetition in self._repetitions if repetition.wants_run]
-        if not wanting:
+        if not self._repetition.wants_run:
             raise StopIteration
-        return min(wanting, key=lambda repetition: (len(repetition.running), len(repetition.outcomes))).begin_run()
+        return self._repetition.begin_run()
 
 
-def repeat(
-    pool: RunPool, repetitions: Sequence[Repetition], until_s: float = math.inf, journal: RunJournal | None = None
-) -> Iterator[Outcome]:
-    """Run some cases side by side, and yield each outcome when its case has counted it.
-
-    Args:
-        until_s: no run begins after this value of `time.monotonic`.
-        journal: records the runs. Those that it has already are counted first, and not yielded.
-    """
-    journal_keys = {}
-    if journal:
-        for repetition in repetitions:
-            journal_keys[id(repetition)] = repetition.key()
-            for outcome in journal.of_cases.get(journal_keys[id(repetition)], ()):
-                repetition.running.append(outcome.config)  # `add` removes it again
-                repetition.add(outcome)
-
-    def case_of(outcome: Outcome) -> Repetition:
-        return next(repetition for repetition in repetitions if outcome.config in repetition.running)
-
-    def record(outcome: Outcome) -> None:
-        if journal:
-            journal.add(outcome, case=journal_keys[id(case_of(outcome))])
-
-    for outcome in drive(pool, _Wanted(repetitions), record, until_s=until_s, yields_unrecorded=True):
-        yield case_of(outcome).add(outcome)
+def repeat(pool: RunPool, repetition: Repetition, until_s: float) -> Iterator[Outcome]:
+    """Run one case outside of any session, and yield each outcome when the case has counted it."""
+    return map(repetition.add, pool.as_completed(_Wanted(repetition), until_s))

@@ -16,12 +16,12 @@ from kingslayer.api.system_info import info_of
 from kingslayer.harness.bugs.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
 from kingslayer.harness.cluster.beside import with_workloads
 from kingslayer.harness.cluster.registry import find_system, find_workload
-from kingslayer.harness.session.suite.swarm import swarm
 from kingslayer.harness.subjects import kind_of
 from kingslayer.nemesis.grudge import possible_shapes
 from kingslayer.nemesis.targets import LEADER
 from kingslayer.options.conditions import spelled_episodes
 from kingslayer.options.config import CLUSTER, RunConfig, Step
+from kingslayer.options.varied import VARIED
 from kingslayer.reports.words import amount
 
 QUIET_S: Final = 3.0
@@ -340,7 +340,7 @@ def _fewer_settings(case: Case) -> Iterator[Reduction]:
 
     # `varied` has the tuning options that `kingslayer hunt` sets at random, and `bug` plants a deliberate bug.
     # Any other option, unless it is one of `small`, may say what the system promises, so it must stay.
-    needless = (*swarm().general.varied, *info_of(find_system(case.config.system)).small, "bug")
+    needless = (*VARIED, *info_of(find_system(case.config.system)).small, "bug")
     for name in options:
         if name != "keys" and name in needless:
             others = {key: value for key, value in options.items() if key != name}

@@ -25,7 +25,7 @@ from kingslayer.harness.bugs.shrink.trials import check_possible, line_of, tally
 from kingslayer.harness.cluster.configure import EXACT
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.session.pool.driver import drive
+from kingslayer.harness.session.pool.driver import unless_hopeless
 from kingslayer.harness.session.pool.local_executor import usual_jobs
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.options.config import CLUSTER, RunConfig
@@ -68,7 +68,7 @@ def find(
     reproductions: list[Path] = []
     configs = takewhile(lambda _: not reproductions, in_turn([config for config, _ in configs_and_cases]))
     with progress.shown(seconds), executor._replace(jobs=jobs).pool(store, log) as pool:
-        for number, outcome in enumerate(drive(pool, configs, until_s=until_s, is_search=True), 1):
+        for number, outcome in enumerate(unless_hopeless(pool.in_order(configs, until_s)), 1):
             config = outcome.config
             summary = outcome.summary
             case = next(

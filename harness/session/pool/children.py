@@ -1,7 +1,4 @@
-"""Executes a run in a child process, as `kingslayer run … --json`.
-
-This isolates runs that crash or enter network namespaces, and gives each run a command line that reproduces it.
-"""
+"""Executes the run of a Maelstrom program in a child process, by its own command with `--json`."""
 
 from __future__ import annotations
 
@@ -10,7 +7,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -20,7 +17,6 @@ import msgspec
 from kingslayer.api.errors import UsageError
 from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.pool.heartbeat import Heartbeat
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.scratch import scratch_folder
@@ -67,20 +63,14 @@ class Child:
         folder, scratch_fds = (str(store), ()) if store else self._files.enter_context(scratch_folder())
         words = config.words()[1:]  # COMMAND replaces the program's name
         options_end = words.index("--") if "--" in words else len(words)  # what follows belongs to another program
-        hidden = ["--adapt", ",".join(config.adapts)] if config.adapts else []
-        self._heartbeat = self._files.enter_context(closing(Heartbeat()))
-        if words[0] == "run":  # other commands plan nothing after their start
-            hidden.append(f"--heartbeat={self._heartbeat.descriptor}")
-        if config.own_crash:
-            hidden.append(f"--own-crash={config.own_crash}")
-        argv = [*COMMAND, *words[:options_end], *hidden, "--store", folder, "--json", *words[options_end:]]
+        argv = [*COMMAND, *words[:options_end], "--store", folder, "--json", *words[options_end:]]
 
         stderr = None if shows_progress else subprocess.PIPE
         self.process = _Timed(
             argv,
             stdout=subprocess.PIPE,
             stderr=stderr,
-            pass_fds=(*scratch_fds, self._heartbeat.descriptor),
+            pass_fds=scratch_fds,
             start_new_session=True,
             preexec_fn=ending_with_us(),
         )
@@ -107,8 +97,8 @@ class Child:
         )
 
     def has_progressed(self) -> bool:
-        """Return whether the run has gone on by its plan since the last call."""
-        return self._heartbeat.has_beaten()
+        """Return False: such a run plans nothing after its start, so its time limit says how long it may take."""
+        return False
 
     def close(self) -> None:
         """Kill the process if it is still running, and remove its temporary store."""

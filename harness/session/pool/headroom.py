@@ -94,13 +94,15 @@ class Headroom:
 
     Args:
         look: samples the machine's load.
+        jobs_max: a limit besides the one for each CPU.
 
     Attributes:
         jobs: the present number of runs at a time.
     """
 
-    def __init__(self, cpus: int, look: Callable[[], MachineLoad] = look) -> None:
+    def __init__(self, cpus: int, look: Callable[[], MachineLoad] = look, jobs_max: float = math.inf) -> None:
         self.jobs = cpus
+        self._jobs_max = jobs_max
         self._cpus = cpus
         self._look = look
         self._last = look()
@@ -122,7 +124,7 @@ class Headroom:
                     self.jobs -= 1
             elif now.time_s >= self._lowered_s + CALM_S and (busy < BUSY_LOW or self.jobs < self._cpus):
                 self.jobs = min(self.jobs + max(1, self._cpus // 2), JOBS_PER_CPU_MAX * self._cpus)
-        return self.jobs
+        return int(min(self.jobs, self._jobs_max))
 
     def stalled(self, run_s: float) -> None:
         """Run fewer clusters in parallel, because a run of this length has ended and was starved of CPU time.

@@ -1,4 +1,4 @@
-"""An executor for this machine. It reuses warm processes where possible, and otherwise starts a child per run."""
+"""An executor for this machine. Each run has a child process, which may go on to further runs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
@@ -18,12 +18,13 @@ from kingslayer.api.errors import UsageError
 from kingslayer.border import ByName
 from kingslayer.harness.sandboxes.exact.choice import guests_max
 from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.headroom import Headroom
 from kingslayer.harness.session.pool.heartbeat import OVERTIME_FACTOR
 from kingslayer.harness.session.pool.pool import POLL_S
-from kingslayer.harness.session.pool.warm import Machines, Warm, machines_for
+from kingslayer.harness.session.pool.warm import Machines, Order, Warm, machines_for
 from kingslayer.harness.subjects import is_simulated, kind_of
 from kingslayer.history.causes import Cause, Problem
-from kingslayer.options.config import RunConfig
+from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.platforms import cpu_count
 
 OUTER_S: Final = 900.0
@@ -67,7 +68,7 @@ class Launcher(Protocol):
 LAUNCHERS: Final = ByName[Launcher](
     {"command": "kingslayer.harness.session.pool.children:Child", "test": "kingslayer.addons.libraries.reruns:Rerun"}
 )
-"""By `SubjectKind.launch`. A warm process is not among them, because it does many runs."""
+"""For other subjects than a cluster, by `SubjectKind.launch`."""
 
 
 def usual_jobs(configs: Iterable[RunConfig]) -> int:
@@ -77,7 +78,7 @@ def usual_jobs(configs: Iterable[RunConfig]) -> int:
         if configs and all(config.exact for config in configs):
             return min(cpu_count(), guests_max())
         return cpu_count() if all(map(is_simulated, configs)) else 1
-    except UsageError:  # the check of the batch says which run is not possible
+    except UsageError:  # the check of the campaign says which run is not possible
         return 1
 
 
@@ -98,8 +99,8 @@ class LocalExecutor:
 
     Args:
         store: the folder in which the runs are saved; None saves nothing.
-        jobs: number of runs at a time, or a function that returns the present number.
-        shows_progress: children write their progress to stderr.
+        jobs: the number of runs at a time, or what adapts that number to the machine's load.
+        shows_progress: the children of other subjects than a cluster write their progress to stderr.
         reuses: whether real runs reuse running nodes. This needs a store, and one system, version and backend for all
             runs.
         usual_parts: the node instrumentation that every reused cluster gets, so that more runs can share it.
@@ -109,7 +110,7 @@ class LocalExecutor:
     def __init__(
         self,
         store: Path | None,
-        jobs: int | Callable[[], int],
+        jobs: int | Headroom,
         *,
         shows_progress: bool = False,
         reuses: bool = False,
@@ -129,22 +130,36 @@ class LocalExecutor:
 
     def slots(self) -> int:
         """Return how many runs may execute concurrently."""
-        return self._jobs() if callable(self._jobs) else self._jobs
+        return self._jobs.slots() if isinstance(self._jobs, Headroom) else self._jobs
 
     def run(self, config: RunConfig) -> Outcome | None:
         """Execute a run under a hard timeout."""
         if self.is_stopped:
             return None
-        launch = kind_of(config).launch(config)
-        if launch == "test" or (launch == "command" and not self._reuses):
-            with closing(LAUNCHERS[launch](config, self._store, shows_progress=self._shows_progress)) as child:
-                return self._await(config, child)
-        return self.run_with_riders(config, ())[0]
+        if config.subject == CLUSTER and (self._reuses or is_simulated(config)):
+            outcome = self.run_with_riders(config, ())[0]
+        else:
+            with closing(self._process_for(config)) as child:
+                outcome = self._await(config, child)
+
+        # Only here, because a shared cluster needs the CPU time of several: its stall says little about later runs.
+        if isinstance(self._jobs, Headroom) and outcome.had_stall():
+            self._jobs.stalled(outcome.seconds)
+        return outcome if self._keeps_valid else without_valid_files(outcome)
+
+    def _process_for(self, config: RunConfig) -> RunProcess:
+        """Start a process for this run alone."""
+        if config.subject != CLUSTER:
+            launch = LAUNCHERS[kind_of(config).launch(config)]
+            return launch(config, self._store, shows_progress=self._shows_progress)
+        process = Warm(machines_for(config))
+        process.start(Order([config], self._store, keeps_cluster=False))
+        return process
 
     def run_with_riders(self, config: RunConfig, riders: Sequence[RunConfig]) -> list[Outcome]:
         """Execute a run in a warm process, together with others that share its cluster. Its outcome comes first."""
         warm = self._warm(machines_for(config, self._usual_parts))
-        warm.start(config, self._store, self._usual_parts, riders)
+        warm.start(Order([config, *riders], self._store, self._usual_parts))
         outcome = self._await(config, warm)
         outcomes = [outcome, *(replace(of_rider, seconds=outcome.seconds) for of_rider in warm.of_riders)]
         if any(ended.summary.verdict == "error" for ended in outcomes):
@@ -178,9 +193,6 @@ class LocalExecutor:
             outcome = _ended(config, runner, f"the run did not end within {time.monotonic() - start_s:.0f} s")
         finally:
             del self._busy[runner.process]
-
-        if not self._keeps_valid:
-            outcome = without_valid_files(outcome)
         return replace(outcome, seconds=round(time.monotonic() - start_s, 1))
 
     def _outcome(self, config: RunConfig, runner: RunProcess, end_s: float) -> Outcome:

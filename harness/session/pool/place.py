@@ -1,4 +1,4 @@
-"""Configures where a batch executes its runs: on this machine, or on dask workers."""
+"""Configures where a session executes its runs: on this machine, or on dask workers."""
 
 from __future__ import annotations
 
@@ -9,22 +9,15 @@ from typing import Final, NamedTuple, Protocol
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.border import ByName
-from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.headroom import Headroom
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.harness.session.pool.pool import MANY_RUNS, Executor, RunPool
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.needs import require_posix
 
 
-class RunExecutor(Executor, Protocol):
-    """An executor whose runs have one outcome each."""
-
-    def run(self, config: RunConfig) -> Outcome | None:
-        """Execute a run, and return its outcome; None if it was stopped without one."""
-
-
 class Fleet(Protocol):
-    """A connection to other machines that execute runs. All pools of a batch share it, and so test the same build."""
+    """A connection to other machines that execute runs. All pools of a session share it, and so test the same build."""
 
     @property
     def address(self) -> str:
@@ -33,7 +26,7 @@ class Fleet(Protocol):
     def read_build(self, config: RunConfig) -> None:
         """Read the build of a run now, so that later edits do not change what is tested."""
 
-    def executor(self, store: Path | None, *, keeps_valid: bool, owns_fleet: bool) -> RunExecutor:
+    def executor(self, store: Path | None, *, keeps_valid: bool, owns_fleet: bool) -> Executor:
         """Return an executor on these machines. With `owns_fleet`, closing the executor closes this connection."""
 
     def close(self) -> None:
@@ -73,41 +66,28 @@ class ExecutorConfig(NamedTuple):
         self,
         store: Path | None,
         log: Callable[[str], None],
-        slots: Callable[[], int] | None = None,
-        *,
-        reuses: bool = False,
-        planned: Iterable[RunConfig] = (),
-        keeps_valid: bool = True,
-    ) -> RunPool:
-        """Return a local or dask pool that saves its runs in `store`, or discards them if `store` is None.
-
-        For a local pool, `slots` returns the current concurrency and overrides `jobs`; `reuses` lets runs share
-        clusters. A dask pool reads the builds of the `planned` runs at once, and any other build for its first run.
-        Without `keeps_valid`, valid runs leave no folder.
-
-        Raises:
-            HarnessError: the scheduler cannot be used.
-        """
-        return RunPool(self.executor(store, log, slots, reuses=reuses, planned=planned, keeps_valid=keeps_valid))
-
-    def executor(
-        self,
-        store: Path | None,
-        log: Callable[[str], None],
-        slots: Callable[[], int] | None = None,
+        headroom: Headroom | None = None,
         *,
         reuses: bool = False,
         planned: Iterable[RunConfig] = (),
         keeps_valid: bool = True,
         usual_parts: frozenset[str] | None = None,
-    ) -> RunExecutor:
-        """Return the executor of `pool`. Each reused cluster gets the `usual_parts`."""
+    ) -> RunPool:
+        """Return a local or dask pool that saves its runs in `store`, or discards them if `store` is None.
+
+        A dask pool reads the builds of the `planned` runs at once, and any other build for its first run. A `headroom`
+        takes the place of `jobs`. LocalExecutor describes the other arguments.
+
+        Raises:
+            HarnessError: the scheduler cannot be used.
+        """
         if self.scheduler:
             fleet = self.fleet or connect(self.scheduler, log)
             for config in planned:
                 fleet.read_build(config)
-            return fleet.executor(store, keeps_valid=keeps_valid, owns_fleet=self.fleet is None)
-        return LocalExecutor(store, slots or self.jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid)
+            return RunPool(fleet.executor(store, keeps_valid=keeps_valid, owns_fleet=self.fleet is None))
+        jobs = headroom or self.jobs
+        return RunPool(LocalExecutor(store, jobs, reuses=reuses, usual_parts=usual_parts, keeps_valid=keeps_valid))
 
     @contextmanager
     def checking(self) -> Iterator[None]:
@@ -116,7 +96,7 @@ class ExecutorConfig(NamedTuple):
         With dask, it suppresses errors about missing local backends.
 
         Raises:
-            UsageError: this operating system does not support batches of runs.
+            UsageError: this operating system does not support many runs in one command.
         """
         require_posix(MANY_RUNS)
         try:

@@ -1,6 +1,6 @@
-"""A reusable worker process, which executes runs one after another.
+"""The child process that does runs on clusters. It gets each request as data, and returns the outcome as data.
 
-It saves Python's start-up time for simulated runs, and lets real runs of one system reuse their machines.
+It may do many runs. That saves Python's start-up time for simulated runs, and lets real runs reuse their machines.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError, problem_of
 from kingslayer.clusters.processes.trees import die_with
+from kingslayer.harness.bugs.tickets import store_published
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.registry import find_faults, is_simulated
 from kingslayer.harness.cluster.standing import StandingCluster
@@ -31,7 +31,6 @@ from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.children import processor_s
 from kingslayer.harness.session.pool.heartbeat import Beating, Heartbeat
-from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import parts_for
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
@@ -42,6 +41,22 @@ _CODE: Final = f"import sys; sys.path[:] = sys.argv[4:]; from {__name__} import 
 CLOSE_S: Final = 30.0
 
 Machines = tuple[int, frozenset[str]]
+
+
+class Order(NamedTuple):
+    """What the process is to do next.
+
+    Attributes:
+        configs: a run, and the riders that share its cluster.
+        store: without one, the runs keep no files and write no report.
+        parts: the instrumentation that the nodes get in any case, so that later runs can use them.
+        keeps_cluster: whether the machines stay for the next run. Otherwise the run may also go into a sandbox.
+    """
+
+    configs: Sequence[RunConfig]
+    store: Path | None
+    parts: frozenset[str] | None = None
+    keeps_cluster: bool = True
 
 
 def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -> Machines | None:
@@ -85,18 +100,12 @@ class Warm:
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
 
-    def start(
-        self,
-        config: RunConfig,
-        store: Path | None,
-        usual_parts: frozenset[str] | None = None,
-        riders: Sequence[RunConfig] = (),
-    ) -> None:
-        """Begin a run, and its riders. Without a store, it keeps no files and writes no report."""
+    def start(self, order: Order) -> None:
+        """Begin a run, and its riders."""
+        self._config, *riders = order.configs
         self.of_riders = [Outcome.of_error(rider, "the run whose cluster it shared gave no result") for rider in riders]
-        self._config = config
         with suppress(OSError):  # `outcome` tells that the process has died
-            self._connection.send(([config, *riders], store, usual_parts))
+            self._connection.send(order)
 
     def outcome(self, timeout_s: float) -> Outcome:
         """Wait for the end of the run, and return its outcome.
@@ -148,9 +157,14 @@ def serve(descriptor: int, heartbeat: int, parent_pid: int) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         cpu_before_s = 0.0
         while True:
-            outcomes = runs.run(*connection.recv())
+            order: Order = connection.recv()
+            if not order.keeps_cluster:  # this run is the only one, and removes all that it has begun as it unwinds
+                for number in (*_SIGNALS, signal.SIGHUP):
+                    signal.signal(number, signal.default_int_handler)
+            outcomes = runs.run(order)
             # With a real cluster, the CPU time includes that of the descendant processes.
-            cpu_now_s = sum(map(processor_s, family("", os.getpid()))) if runs.cluster else time.process_time()
+            is_real = runs.cluster or not order.keeps_cluster
+            cpu_now_s = sum(map(processor_s, family("", os.getpid()))) if is_real else time.process_time()
             cpu_s = round((cpu_now_s - cpu_before_s) / len(outcomes), 2)
             connection.send([replace(outcome, processor_s=cpu_s) for outcome in outcomes])
             cpu_before_s = cpu_now_s
@@ -166,38 +180,40 @@ class _Runs:
         self.warnings: list[str] = []
         self._observer = Beating(Quiet(self.warnings.append), heartbeat)
 
-    def run(self, configs: Sequence[RunConfig], store: Path | None, parts: frozenset[str] | None) -> list[Outcome]:
+    def run(self, order: Order) -> list[Outcome]:
         """Execute a run and its riders."""
         self.warnings.clear()
         try:
-            results = self._execute(configs, store, parts)
+            results = self._execute(order)
         except Exception as error:  # the replay line shows it in full
-            results = [error for _ in configs]
+            results = [error for _ in order.configs]
         finally:
             shutil.rmtree(self._scratch, ignore_errors=True)
-        return [*map(self._outcome, configs, results)]
+        return [*map(self._outcome, order.configs, results)]
 
-    def _execute(
-        self, configs: Sequence[RunConfig], store: Path | None, parts: frozenset[str] | None
-    ) -> list[Result | Exception]:
-        config, *riders = configs
-        if store is None:
+    def _execute(self, order: Order) -> list[Result | Exception]:
+        config, *riders = order.configs
+        if order.store is None:
             self._scratch.mkdir(0o700)
-        folder = store or self._scratch
+        folder = order.store or self._scratch
         if is_simulated(config):
             assert not riders
-            return [testbeds.run(config, folder, Quiet(), has_report=store is not None)]
+            return [testbeds.run(config, folder, Quiet(), has_report=order.store is not None)]
+        if not order.keeps_cluster:
+            result = testbeds.run(config, folder, self._observer, has_report=order.store is not None)
+            if order.store and result.summary.anomalies:
+                store_published(result)
+            return [result]
 
         if self.cluster is None:
-            observer = self._observer
-            self.cluster = StandingCluster(testbeds.Testbed.open(config, observer), config, folder, observer, parts)
-        return self.cluster.run_together(configs) if riders else [self.cluster.run(config, erases=True)]
+            testbed = testbeds.Testbed.open(config, self._observer)
+            self.cluster = StandingCluster(testbed, config, folder, self._observer, order.parts)
+        return self.cluster.run_together(order.configs) if riders else [self.cluster.run(config, erases=True)]
 
     def _outcome(self, config: RunConfig, result: Result | Exception) -> Outcome:
-        if not isinstance(result, Exception):
-            return Outcome(config, result.summary)
-        summary = Summary.of_problem(problem_of(result, with_hint=True), config.seed)
-        return Outcome(config, summary, is_refused=isinstance(result, UsageError), warnings=tuple(self.warnings))
+        if isinstance(result, Exception):
+            return replace(Outcome.of_exception(config, result), warnings=tuple(self.warnings))
+        return Outcome(config, result.summary)
 
     def close(self) -> None:
         """Remove the temporary store, and shut down the reusable cluster."""

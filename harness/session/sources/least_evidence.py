@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import itertools
 import math
-import threading
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.verdict import Summary
@@ -19,58 +18,48 @@ IN_TURN_EVERY: Final = 3
 
 _Cell = tuple[str, str]
 """A promise and a fault family."""
-
-
-class FurtherRun(NamedTuple):
-    """A test of the suite, and the increase of its seed."""
-
-    test: str
-    seed_offset: int
+_Run = tuple[str, int]
+"""The id of a test, and the increase of its seed."""
 
 
 class LeastEvidence:
-    """Chooses among tests, which are given with the best first. One thread may choose while another adds results."""
+    """Chooses among tests, which are given with the best first."""
 
-    def __init__(self, tests: Sequence[str], walks: Sequence[str], finished: Iterable[FurtherRun] = ()) -> None:
+    def __init__(self, tests: Sequence[str], walks: Sequence[str], finished: Iterable[_Run] = ()) -> None:
         self._walks = walks
         self._others = [test for test in tests if test not in walks]
         self._chosen = set(finished)
-        self._runs = Counter(run.test for run in self._chosen)
-        self._under_way: set[FurtherRun] = set()
+        self._runs = Counter(test for test, _ in self._chosen)
+        self._under_way: set[_Run] = set()
         self._evidence = Counter[_Cell]()
         # For each cell that a test may fill: how many of its latest runs in a row have added nothing to the cell.
         self._misses: dict[str, dict[_Cell, int]] = {test: {} for test in tests}
-        self._lock = threading.Lock()
 
-    def choose(self) -> FurtherRun:
+    def choose(self) -> _Run:
         """Return the next run. No test gets a seed twice."""
-        with self._lock:
-            test = self._next_test()
-            run = FurtherRun(test, 1)
-            while run in self._chosen:
-                run = FurtherRun(test, run.seed_offset + 1)
-            self._chosen.add(run)
-            self._under_way.add(run)
-            self._runs[test] += 1
-            return run
+        test = self._next_test()
+        run = next((test, offset) for offset in itertools.count(1) if (test, offset) not in self._chosen)
+        self._chosen.add(run)
+        self._under_way.add(run)
+        self._runs[test] += 1
+        return run
 
-    def add(self, run: FurtherRun, summaries: Iterable[Summary]) -> None:
+    def add(self, run: _Run, summaries: Iterable[Summary]) -> None:
         """Count the evidence from the attempts of a run that has ended."""
-        with self._lock:
-            self._under_way.discard(run)
-            misses = self._misses[run.test]
-            gained = Counter[_Cell]()
-            for summary in summaries:
-                testable = [promise for promise, obstacle in (summary.promises or {}).items() if not obstacle]
-                for cell in itertools.product(testable, {fault.kind for fault in summary.faults} or {NO_FAULT}):
-                    misses.setdefault(cell, 0)
-                if summary.verdict in ("valid", "invalid"):
-                    for promise, by_fault in (summary.evidence or {}).items():
-                        gained.update({(promise, fault): by_fault[fault].times for fault in by_fault if fault != ALL})
+        self._under_way.discard(run)
+        misses = self._misses[run[0]]
+        gained = Counter[_Cell]()
+        for summary in summaries:
+            testable = [promise for promise, obstacle in (summary.promises or {}).items() if not obstacle]
+            for cell in itertools.product(testable, {fault.kind for fault in summary.faults} or {NO_FAULT}):
+                misses.setdefault(cell, 0)
+            if summary.verdict in ("valid", "invalid"):
+                for promise, by_fault in (summary.evidence or {}).items():
+                    gained.update({(promise, fault): by_fault[fault].times for fault in by_fault if fault != ALL})
 
-            self._evidence.update(gained)
-            for cell in {*misses, *gained}:
-                misses[cell] = 0 if gained[cell] else misses.get(cell, 0) + 1
+        self._evidence.update(gained)
+        for cell in {*misses, *gained}:
+            misses[cell] = 0 if gained[cell] else misses.get(cell, 0) + 1
 
     def _next_test(self) -> str:
         """Return a walk if one is due, else the test with the least evidence or, at times, with the fewest runs."""
@@ -91,4 +80,4 @@ class LeastEvidence:
         Otherwise all free workers would get the same test.
         """
         cells = [math.log2(1 + self._evidence[cell]) + misses for cell, misses in self._misses[test].items()]
-        return min(cells, default=math.inf) + sum(run.test == test for run in self._under_way)
+        return min(cells, default=math.inf) + sum(other == test for other, _ in self._under_way)

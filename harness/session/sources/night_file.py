@@ -1,15 +1,12 @@
-"""Parses the TOML file of a nightly campaign, and schedules its runs; see docs/reference/hunts.md."""
+"""Parses the TOML file of a nightly campaign; see docs/reference/hunts.md."""
 
 from __future__ import annotations
 
-import heapq
-import itertools
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from random import Random
-from typing import Annotated, Any, Final, NamedTuple, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -19,9 +16,9 @@ from kingslayer.api.errors import UsageError
 from kingslayer.border import ByName
 from kingslayer.harness.cluster.configure import read_options
 from kingslayer.harness.cluster.registry import version_for_batch
-from kingslayer.harness.session import campaign
 from kingslayer.harness.session.outcome import combination
-from kingslayer.harness.subjects import kind_of
+from kingslayer.harness.session.sources.combinations import combinations
+from kingslayer.harness.session.sources.rows import Series
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.options import settings_files
 from kingslayer.options.config import OPTIONS, RunConfig, families
@@ -61,7 +58,7 @@ OTHER_TABLES: Final = ByName[Callable[[Runs, Path], Iterator[RunConfig]]](
 """For each key that can stand in place of `systems`, what yields the table's runs. Paths are relative to a folder."""
 
 
-class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class NightFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The parsed TOML file of a nightly campaign. Each table in `runs` inherits missing keys from `defaults`."""
 
     runs: Annotated[tuple[dict[str, object], ...], Meta(min_length=1)]
@@ -84,30 +81,18 @@ class Night(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return duration_s(self.budget) if self.budget else 60 * (self.minutes or math.inf)
 
 
-class SeedSeries(NamedTuple):
-    """Runs that differ only in their seeds. If `seeds` is None, they repeat until the time budget is used up.
-
-    `variant` is a label such as "(table 2)", which distinguishes series with the same system, workload and faults.
-    """
-
-    config: RunConfig
-    seeds: int | None
-    weight: float
-    variant: str = ""
-
-
 def read_toml(path: Path, kind: type[T]) -> T:
     """Parse a campaign's TOML file into the type `kind`. Errors point to the manual's page on nightly runs."""
     return settings_files.read_toml(path, kind, _HINT)
 
 
-def series_of(night: Night, path: Path) -> list[SeedSeries]:
-    """Expand the [[runs]] tables into one SeedSeries for each combination of system, workload and faults.
+def series_of(night: NightFile, path: Path) -> list[Series]:
+    """Expand the [[runs]] tables into one Series for each combination of system, workload and faults.
 
     Raises:
         UsageError: a key, a name or a version is unknown, or a series is there twice.
     """
-    by_command: dict[str, SeedSeries] = {}
+    by_command: dict[str, Series] = {}
     for number, table in enumerate(night.runs, 1):
         try:
             given = {"time_limit": TIME_LIMIT_S} | night.defaults | table
@@ -121,7 +106,7 @@ def series_of(night: Night, path: Path) -> list[SeedSeries]:
                         f"{' '.join(combination(config))} is listed twice in the file",
                         "list each combination once; to run it more often, use `weight` or `seeds`",
                     )
-                by_command[config.command()] = SeedSeries(config, seeds, runs.weight, f"(table {number})")
+                by_command[config.command()] = Series(config, seeds, runs.weight, f"(table {number})")
         except msgspec.ValidationError as error:
             hint = f"the keys are {', '.join((*Runs.__struct_fields__, *KEYS))}"
             raise UsageError(
@@ -160,7 +145,7 @@ def _configs(runs: Runs, values: Mapping[str, Any], folder: Path) -> Iterator[Ru
     faults = [(str(folder / text),) if text.endswith(SUFFIX) else families(text) for text in runs.faults]
     systems = [str(folder / text) if SUFFIX in text else text for text in runs.systems]
     for system in systems:
-        configs = campaign.plan([system], runs.workloads, faults, values)
+        configs = combinations([system], runs.workloads, faults, values)
         version = version_for_batch(configs[0]) if configs else ""
         yield from (replace(config, version=version) for config in configs)
 
@@ -177,24 +162,3 @@ def as_typed(option: Option, value: Any, folder: Path) -> Any:
     ):
         return str(folder / value)
     return value
-
-
-def with_seed(config: RunConfig, seed: int) -> RunConfig:
-    """Return the same run with another seed."""
-    return kind_of(config).respelled(replace(config, seed=seed))
-
-
-def in_order(series: Sequence[SeedSeries], seed: int) -> Iterator[RunConfig]:
-    """Yield the runs of all series, interleaved. Each series counts its seeds up from `seed`.
-
-    Each series gets one run first. After that, stride scheduling (Waldspurger and Weihl, 1995) keeps each series' share
-    of the runs proportional to its weight at all times.
-    """
-
-    def turns(entry: SeedSeries) -> Iterator[tuple[float, RunConfig]]:
-        """Yield the runs of one series, each with its position in the merged order."""
-        for number in itertools.islice(itertools.count(), entry.seeds):
-            yield number / entry.weight, with_seed(entry.config, seed + number)
-
-    shuffled = Random(seed).sample(series, len(series))  # noqa: S311 (so that heavy systems do not all run at once)
-    return (config for _, config in heapq.merge(*map(turns, shuffled), key=lambda turn: turn[0]))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from kingslayer import nemesis, workloads
@@ -22,7 +22,7 @@ from kingslayer.harness.cluster.driving.scenario import (
 from kingslayer.harness.cluster.testbeds import Testbed, workloads_for_bug
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.session.suite import mixes
-from kingslayer.harness.session.suite.entry import OWN_FAULTS, UNFIT, Function, SuiteTest
+from kingslayer.harness.session.suite.entry import OWN_FAULTS, SWARM, UNFIT, Function, SuiteTest
 from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.families.admin import ACTIONS
@@ -38,6 +38,7 @@ class Catalog:
     Args:
         user_chose_faults: whether `config.nemesis` takes the place of each possible family that the system survives.
         matrix: whether each workload runs under each family alone.
+        only: these workloads take the place of the system's usual ones.
 
     Attributes:
         impossible: the fault families that cannot be injected, each with the reason.
@@ -45,11 +46,18 @@ class Catalog:
     """
 
     def __init__(
-        self, testbed: Testbed, config: RunConfig, *, user_chose_faults: bool = False, matrix: bool = False
+        self,
+        testbed: Testbed,
+        config: RunConfig,
+        *,
+        user_chose_faults: bool = False,
+        matrix: bool = False,
+        only: Sequence[str] = (),
     ) -> None:
         self.system = testbed.system
-        self.workloads = _suite_workloads(self.system, config)
-        self.is_store = is_store(self.system, self.workloads)
+        usual = _suite_workloads(self.system, config)
+        self.workloads = [*only] or usual
+        self.is_store = is_store(self.system, usual)
         self.impossible = testbed.impossible(config)
         self.has_scenarios = not (user_chose_faults or matrix)
         self._config = config
@@ -129,12 +137,12 @@ class Catalog:
         tests = []
         for name in scenarios.FILES:
             if is_in_suite(scenarios.shipped(name), self.system) or name in selection:
-                tests += self._of_scenario(name, _selected_cases(name, selection), has_own_state=has_own_state)
+                tests += self.of_scenario(name, _selected_cases(name, selection), has_own_state=has_own_state)
         return tests
 
-    def _of_scenario(self, name: str, selected: Mapping[str, str], *, has_own_state: bool) -> list[SuiteTest]:
+    def of_scenario(self, name: str, selected: Mapping[str, str], *, has_own_state: bool) -> list[SuiteTest]:
         """Return a scenario's default tests, and those that the user has selected."""
-        scenario = scenarios.shipped(name)
+        scenario = scenario_named(name)
         nodes = resized(self._config, scenario).nodes
         if why := why_unfit(scenario, self.system, nodes, self.workloads, self.impossible, has_own_state=has_own_state):
             cases = dict.fromkeys((name, *selected))
@@ -148,6 +156,19 @@ class Catalog:
             elif workload in self.workloads:
                 workload_by_case[case] = workload
         return [SuiteTest(Function.SCENARIO, case, workload, name) for case, workload in workload_by_case.items()]
+
+    def workloads_for(self, name: str) -> list[str]:
+        """Return the workloads with which swarm runs play a scenario. The dense faults of `swarm` suit every one."""
+        if name == SWARM:
+            return [*self.workloads]
+        return [workload for workload in scenario_named(name).facts.seeing() if workload in self.workloads]
+
+
+def scenario_named(name: str) -> scenarios.Scenario:
+    """Return a built-in scenario, or the one in a user's file."""
+    scenario = scenarios.scenario_in([name])
+    assert scenario is not None
+    return scenario
 
 
 def own_actions(system: System) -> list[str]:

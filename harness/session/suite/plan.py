@@ -13,13 +13,14 @@ from kingslayer import workloads
 from kingslayer.api.capabilities import ProbesFacets
 from kingslayer.harness.cluster.configure import read_options
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.request import Request
+from kingslayer.harness.session.suite import swarm
 from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
-from kingslayer.harness.session.suite.entry import SWARM, Function, SuiteTest
-from kingslayer.harness.session.suite.planned_run import PlannedRun, plan_call
+from kingslayer.harness.session.suite.entry import Function, SuiteTest
+from kingslayer.harness.session.suite.planned_run import plan_call
 from kingslayer.harness.session.suite.selection import short_suite
 from kingslayer.harness.session.suite.sharing import group_of
-from kingslayer.harness.session.suite.swarm_runs import values_in_night
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, scenario_in
 
 SCRIPT_LENGTHS: Final = (2, 4, 8)
@@ -43,12 +44,14 @@ class SuiteOptions:
         selection: the test ids and keywords on the command line.
         reruns: by its id, the draw with which a test has failed before, and now runs again.
         has_own_state: whether the nodes may keep data.
+        draws_size: whether swarm runs may have fewer nodes than the session.
     """
 
     defaults: RunDefaults
     selection: str = ""
     reruns: Mapping[str, Draw] = field(default_factory=dict)
     has_own_state: bool = True
+    draws_size: bool = True
 
     def draw_of(self, test_id: str, seed_offset: int = 0) -> Draw:
         """Return the draw of a test's own run, or of a further one."""
@@ -67,24 +70,40 @@ class SuitePlan:
     tests: Sequence[SuiteTest]
     short: Sequence[SuiteTest]
 
-    def run_of(self, test: SuiteTest, seed_offset: int = 0) -> PlannedRun:
+    def run_of(self, test: SuiteTest, seed_offset: int = 0) -> Request:
         """Return a test's own run, or a further one."""
-        if seed_offset and test.function is Function.WORKLOAD:  # the mix of faults depends on the seed
-            seed = self.options.draw_of(test.id, seed_offset).seed
-            test = next((redrawn for redrawn in self.catalog.mixed(lambda _: seed) if redrawn.id == test.id), test)
-        draw = self.options.draw_of(test.id, seed_offset)
-        if test.scenario == SWARM and draw.script_length > 1:  # a further run, or its rerun
-            config = replace(self.options.defaults.config, seed=draw.seed)
-            drawn = values_in_night(self.catalog.system, config, test.workload, draw.script_length)
-            return replace(self.call_of(test, arguments_of(test) | drawn, seed_offset), drawn=drawn)
+        is_further = self.options.draw_of(test.id, seed_offset).script_length > 1  # or the rerun of one
+        if is_further and test.scenario in swarm.SCENARIOS:
+            return self.swarm_run_of(test, seed_offset)
+        test = self._redrawn(test, seed_offset)
         return self.call_of(test, arguments_of(test), seed_offset)
 
-    def nth_run(self, number: int, tests: Sequence[SuiteTest], seed: int) -> PlannedRun:
-        """Return a run of an endless order: each of these tests once, and then their further runs in turn."""
-        seed_offset, position = divmod(number, len(tests))
-        return self.call_of(tests[position], arguments_of(tests[position]) | {"seed": seed}, seed_offset)
+    def swarm_run_of(self, test: SuiteTest, seed_offset: int) -> Request:
+        """Return a further run of a test with a drawn size, load and settings."""
+        test = self._redrawn(test, seed_offset)
+        draw = self.options.draw_of(test.id, seed_offset)
+        config = replace(self.options.defaults.config, seed=draw.seed)
+        drawn = swarm.drawn_values(self.catalog.system, config, test, draw.script_length, self.options.draws_size)
 
-    def call_of(self, test: SuiteTest, values: Mapping[str, Any], seed_offset: int = 0, call: int = 0) -> PlannedRun:
+        request = self.call_of(test, arguments_of(test) | drawn, seed_offset)
+        options = drawn.get("options", {}) | request.drawn.get("options", {})
+        # A run may still lower a drawn rate, or raise a drawn timeout, for a slow server.
+        adapts = (*request.config.adapts, *(key for key in ("rate", "op_timeout") if key in drawn))
+        return replace(
+            request,
+            config=replace(request.config, adapts=adapts),
+            drawn=drawn | ({"options": options} if options else {}),
+            is_swarm=True,
+        )
+
+    def _redrawn(self, test: SuiteTest, seed_offset: int) -> SuiteTest:
+        """Return a test with the mix of faults that a further run's seed gives it."""
+        if not (seed_offset and test.function is Function.WORKLOAD):
+            return test
+        seed = self.options.draw_of(test.id, seed_offset).seed
+        return next((redrawn for redrawn in self.catalog.mixed(lambda _: seed) if redrawn.id == test.id), test)
+
+    def call_of(self, test: SuiteTest, values: Mapping[str, Any], seed_offset: int = 0, call: int = 0) -> Request:
         """Return the run for a test's call of `run_workload`. A project that wraps that fixture can make any calls."""
         draw = self.options.draw_of(test.id, seed_offset)
         of_session = self.options.defaults
@@ -96,13 +115,22 @@ class SuitePlan:
         can_still_share = group_of(test, self.catalog.system, run.config)  # a further run draws its own conditions
         return replace(run, seed_offset=seed_offset, group=group if can_still_share else "")
 
-    def as_first(self, run: PlannedRun, tests: Sequence[SuiteTest]) -> PlannedRun:
+    def as_first(self, run: Request, tests: Sequence[SuiteTest]) -> Request:
         """Let a run try the operations of all these tests at its boot, so that a wrong description shows at once."""
         # In virtual time, its replay would then differ.
         if not isinstance(self.catalog.system, ProbesFacets) or is_virtual(run.config):
             return run
         facets = {facet for test in tests for facet in workloads.find(test.workload)({}).facets}
         return replace(run, config=replace(run.config, trial_facets=tuple(sorted(facets))))
+
+
+def swarm_tests(plan: SuitePlan) -> list[SuiteTest]:
+    """Return the tests from which swarm runs are drawn: each scenario of theirs that fits, with each workload."""
+    tests = []
+    for name in swarm.SCENARIOS:
+        selected = {f"{name}-{workload}": workload for workload in plan.catalog.workloads_for(name)}
+        tests += plan.catalog.of_scenario(name, selected, has_own_state=plan.options.has_own_state)
+    return [test for test in tests if not test.why_unfit]
 
 
 def plan_suite(catalog: Catalog, options: SuiteOptions) -> SuitePlan:
@@ -126,7 +154,7 @@ def arguments_of(test: SuiteTest) -> dict[str, Any]:
     return read_options({"workload": test.workload, "nemesis": test.faults})
 
 
-def long_runs_early(runs: Sequence[PlannedRun], lengths_s: Mapping[str, float] = {}) -> list[PlannedRun]:
+def long_runs_early(runs: Sequence[Request], lengths_s: Mapping[str, float] = {}) -> list[Request]:
     """Move the long runs to the front, so that none ends the session alone.
 
     The first run keeps its place, because it checks the description for all others. `lengths_s` has the length of each
@@ -135,10 +163,10 @@ def long_runs_early(runs: Sequence[PlannedRun], lengths_s: Mapping[str, float] =
     first, *others = runs
     median_s = statistics.median(run.config.time_limit_s for run in runs)
 
-    def length(run: PlannedRun) -> tuple[float, bool, bool]:
+    def length(run: Request) -> tuple[float, bool, bool]:
         # Faults that wait for scripts take a run far beyond its time limit.
         scenario = scenario_in(run.config.nemesis)
         overruns = bool(scenario and scenario.facts.waits)
-        return lengths_s.get(run.test.id, 0.0), overruns, run.config.time_limit_s > LONG_RUN * median_s
+        return lengths_s.get(run.test, 0.0), overruns, run.config.time_limit_s > LONG_RUN * median_s
 
     return [first, *sorted(others, key=length, reverse=True)]

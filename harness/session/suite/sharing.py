@@ -22,10 +22,8 @@ from kingslayer.api.capabilities import services_of
 from kingslayer.api.protocols import System
 from kingslayer.harness.cluster.beside import WORKLOADS
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.session.outcome import Outcome, is_judged
+from kingslayer.harness.request import Request
 from kingslayer.harness.session.suite.entry import SuiteTest
-from kingslayer.harness.session.suite.planned_run import PlannedRun
-from kingslayer.history.causes import Cause
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.scenarios.conditions import WORDS
 from kingslayer.options.conditions import CONDITIONS, is_of_series
@@ -56,25 +54,22 @@ def group_of(test: SuiteTest, system: System, config: RunConfig) -> str:
     return test.scenario if test.scenario in SCENARIOS else ""
 
 
-def grouped(runs: Sequence[PlannedRun]) -> list[list[PlannedRun]]:
+def grouped(runs: Sequence[Request]) -> list[list[Request]]:
     """Return the runs of each cluster, in the order of their hosts. Under `--lf`, a group may have several seeds."""
-    groups: dict[object, list[PlannedRun]] = defaultdict(list)
+    groups: dict[object, list[Request]] = defaultdict(list)
     for position, run in enumerate(runs):
         key = (run.group, run.config.seed)
         is_repeated = any(other.config.workload == run.config.workload for other in groups.get(key, ()))
-        can_share = run.group and not run.is_retry and not is_repeated
+        can_share = run.group and not is_repeated
         groups[key if can_share else position].append(run)
     return [*groups.values()]
 
 
 def with_shared_rate(configs: Sequence[RunConfig]) -> list[RunConfig]:
     """Divide the load among the runs on a cluster, unless the user has set a rate."""
-    share = min(1.0, FULL_RATES / len(configs))
+    if len(configs) <= FULL_RATES:
+        return [*configs]
+    share = FULL_RATES / len(configs)
     return [
         replace(config, rate=round(config.rate * share, 1)) if "rate" in config.adapts else config for config in configs
     ]
-
-
-def needs_own_cluster(outcome: Outcome) -> bool:
-    """Return whether a shared run has ended without a verdict, and the other workloads may be the cause."""
-    return not is_judged(outcome) and outcome.summary.cause is not Cause.BOOT_FAILED

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from kingslayer.harness.session.campaign import report_link
 from kingslayer.harness.session.views.promises import (
     Standings,
     by_change,
@@ -14,6 +13,7 @@ from kingslayer.harness.session.views.promises import (
     how_often_held,
     in_state,
 )
+from kingslayer.harness.session.views.rows import report_link
 from kingslayer.history.evidence import NO_FAULT
 from kingslayer.promises.standing import Breach, Cell, PromiseState, Standing
 from kingslayer.reports.results import PromiseCell, PromiseGrid, PromiseRow, ReportLink

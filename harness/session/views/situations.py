@@ -6,21 +6,21 @@ from collections import Counter
 
 from kingslayer.harness.cluster.driving.scenario import NO_LEASE, STATELESS, UNREADABLE_STORE
 from kingslayer.harness.session.record import SessionRecord
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import SessionResult
 from kingslayer.harness.session.suite.entry import UNFIT
 from kingslayer.promises import store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
 
 
-def situation_rows(overview: Overview) -> dict[str, list[SituationRow]]:
+def situation_rows(result: SessionResult) -> dict[str, list[SituationRow]]:
     """Return the rows of each system on which a scenario ran. A session of an earlier release has none."""
-    systems = {run.outcome.combination[0] for _, run in overview.runs if run.is_scenario}
+    systems = {run.outcome.combination[0] for _, run in result.runs if run.is_scenario}
     aimed_for = {situation.scenario for situation in ROWS}
     records = [
-        record for record in overview.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
+        record for record in result.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
     ]
-    return {record.system: [_row(situation, record, overview) for situation in _of(record)] for record in records}
+    return {record.system: [_row(situation, record, result) for situation in _of(record)] for record in records}
 
 
 def _of(record: SessionRecord) -> list[Situation]:
@@ -30,11 +30,11 @@ def _of(record: SessionRecord) -> list[Situation]:
     return over_store if over_store and is_stateless else [*over_store, *ROWS]
 
 
-def unreached(overview: Overview) -> list[Untested]:
+def unreached(result: SessionResult) -> list[Untested]:
     """Return the first situation that each system has missed in a whole suite, with the number of the others."""
-    whole = {record.system for record in overview.records if record.is_whole}
+    whole = {record.system for record in result.records if record.is_whole}
     lines = []
-    for system, rows in situation_rows(overview).items():
+    for system, rows in situation_rows(result).items():
         missed = [row for row in rows if not row.reached]
         if missed and system in whole:
             more = f", and {len(missed) - 1} more" if missed[1:] else ""
@@ -42,16 +42,16 @@ def unreached(overview: Overview) -> list[Untested]:
     return lines
 
 
-def _row(situation: Situation, record: SessionRecord, overview: Overview) -> SituationRow:
-    outcomes = [outcome for outcome in overview.judged if outcome.combination[0] == record.system]
+def _row(situation: Situation, record: SessionRecord, result: SessionResult) -> SituationRow:
+    outcomes = [outcome for outcome in result.judged if outcome.combination[0] == record.system]
     counts = Counter[str]()
     for outcome in outcomes:
         counts[outcome.config.workload] += sum(check.counts.get(situation.name, 0) for check in outcome.summary.checks)
     if counts.total():
         return SituationRow(situation.sentence, reached=dict((+counts).most_common()))
 
-    still_needs = situation.still_needs(_counted(record.system, overview))
-    unfinished = [test for test in record.cases if f"[{situation.scenario}" in test.id and not test.runs and test.why]
+    still_needs = situation.still_needs(_counted(record.system, result))
+    unfinished = [test for test in record.tests if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
         needs = f"the fault `{situation.family}` ({why})"
     elif any(test.why.endswith(NO_LEASE) for test in unfinished):
@@ -67,10 +67,10 @@ def _row(situation: Situation, record: SessionRecord, overview: Overview) -> Sit
     return SituationRow(situation.sentence, needs=needs)
 
 
-def _counted(system: str, overview: Overview) -> Counter[str]:
+def _counted(system: str, result: SessionResult) -> Counter[str]:
     """Return the sums of all counts in a system's runs, also in those without a verdict."""
     counted = Counter[str]()
-    for outcome in overview.outcomes:
+    for outcome in result.outcomes:
         if outcome.combination[0] == system:
             for check in outcome.summary.checks:
                 counted.update(check.counts)

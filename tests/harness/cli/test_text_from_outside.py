@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from kingslayer.api.errors import ClusterError
 from kingslayer.harness.cli.main import run_command
-from kingslayer.harness.session.campaign import Row, show
+from kingslayer.harness.session.views.rows import Row, show
 from kingslayer.history.op import Op
 from kingslayer.text import terminal
 from kingslayer.text.printable import visible

@@ -6,7 +6,7 @@ import pytest
 
 from kingslayer.harness.session import triage
 from kingslayer.harness.session.record import read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from tests.harness.cluster.test_boot_crashes import ASSERTION, SYSTEM, Fragile, ends_with
 
 pytest_plugins = ["pytester"]
@@ -23,7 +23,7 @@ SUITE = (
 
 
 def verdicts():
-    return [outcome.summary.verdict for outcome in Overview([read_record(LATEST.resolve())]).outcomes]
+    return [outcome.summary.verdict for outcome in result_of(read_record(LATEST.resolve())).outcomes]
 
 
 def test_the_suite_goes_on_with_other_settings_and_a_mark_names_the_crash(pytester):

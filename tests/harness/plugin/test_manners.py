@@ -7,12 +7,12 @@ import sys
 from xml.etree import ElementTree
 
 import pytest
+from kingslayer.harness.plugin.pacing import Pacing
 
 from kingslayer.harness.cluster.judging import reached
-from kingslayer.harness.plugin.pacing import Pacing
-from kingslayer.harness.plugin.text import runs_of
 from kingslayer.harness.session.suite.mixes import CORE_FAMILIES
 from kingslayer.harness.session.suite.selection import BEST_FIRST
+from kingslayer.harness.session.views.messages import runs_of
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
 from tests.core_workloads import CORE_WORKLOADS

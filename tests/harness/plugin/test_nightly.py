@@ -22,9 +22,9 @@ from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
 from kingslayer.harness.session import batch, triage
 from kingslayer.harness.session.journal import RunJournal, open_journal
-from kingslayer.harness.session.night.run import run_night
+from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.record import PREFIX, newest_session, read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.addons.dask.dask_fleet import loopback
@@ -86,7 +86,7 @@ def journal():
 
 
 def overview(folder=LATEST):
-    return Overview([read_record(folder.resolve())])
+    return result_of(read_record(folder.resolve()))
 
 
 def killed(pytester, *words):
@@ -119,7 +119,7 @@ def test_a_killed_session_resumes_only_if_nothing_has_changed(pytester):
     assert len({outcome.config.seed for outcome in outcomes}) == len(journal())
     deleted = [outcome.summary for outcome in outcomes if not outcome.summary.store]
     assert [times_tested(summary, "register.linearizable") > 0 for summary in deleted] == [True] * 3
-    assert len(overview().results.fixed) == 1
+    assert len(overview().fixed) == 1
 
     pytester.inline_run(*JOB)
     assert LATEST.resolve() != folder
@@ -276,7 +276,7 @@ def test_a_new_bug_is_shrunk_into_the_artifact(pytester):
     pytester.runpytest("--collect-only").stdout.no_fnmatch_line("*.case.toml*")
 
     shutil.move("store", "downloaded")
-    assert Path(overview(Path("downloaded/latest-session")).results.new[0].case).is_file()
+    assert Path(overview(Path("downloaded/latest-session")).new[0].case).is_file()
 
     (finding,) = triage.new_findings(Path("downloaded/latest-session"))
     (adopted,) = triage.accept(finding, Path("regressions"), "T-1", print)
@@ -305,13 +305,13 @@ def test_each_bug_of_a_session_links_to_a_case_with_its_rate(pytester, monkeypat
     """No time is left for shrinking. A page from a downloaded store has the link, too."""
     monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
     pytester.inline_run(*JOB, *BUG)
-    assert rates_in_cases(LATEST) == rates_on_page(overview().results)
+    assert rates_in_cases(LATEST) == rates_on_page(overview())
     assert [*rates_in_cases(LATEST).values()] == [(4, 4)]
 
     (case,) = LATEST.glob("cases/*")
     assert f'href="cases/{case.name}"' in (LATEST / "results.html").read_text()
     shutil.move("store", "downloaded")
-    assert Path(overview(Path("downloaded/latest-session")).results.new[0].whole_case).is_file()
+    assert Path(overview(Path("downloaded/latest-session")).new[0].whole_case).is_file()
 
 
 def test_the_case_of_a_night_proves_a_fix(pytester, monkeypatch):
@@ -430,8 +430,8 @@ def test_a_case_seems_fixed_only_with_evidence_from_each_build(pytester):
     clean = read_record(LATEST.resolve())
     (case,) = clean.cases
     unjudged = replace(case, runs=(), replayed=replace(case.replayed, answer="not judged"))
-    assert Overview([clean]).results.fixed
-    assert not Overview([clean, replace(clean, cases=(unjudged,))]).results.fixed
+    assert result_of(clean).fixed
+    assert not result_of(clean, replace(clean, cases=(unjudged,))).fixed
 
 
 def test_a_night_shrinks_only_within_its_time(monkeypatch):

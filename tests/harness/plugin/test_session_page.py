@@ -6,16 +6,16 @@ from pathlib import Path
 from urllib.parse import unquote
 
 import pytest
+from kingslayer.harness.plugin.pacing import Pacing
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.bugs import published
 from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.plugin import summary
-from kingslayer.harness.plugin.pacing import Pacing
 from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
 from kingslayer.harness.session.findings import FoundBug, Results
 from kingslayer.harness.session.record import read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite import scope
 from kingslayer.harness.session.views import promises
 from kingslayer.harness.session.views import terminal as formats
@@ -66,7 +66,7 @@ def grid(page: Path = PAGE) -> dict[str, list[str]]:
 
 
 def latest() -> Overview:
-    return Overview([read_record(LATEST.resolve())])
+    return result_of(read_record(LATEST.resolve()))
 
 
 def untested(kind: str) -> dict[str, str]:
@@ -107,9 +107,9 @@ def test_each_kind_of_test_has_its_place(pytester, workers):
         "no verified fault": ["1 error"],
     }
     overview = latest()
-    assert (overview.results.new[0].kind, overview.results.new[0].hits) == ("stale read", 2)
+    assert (overview.new[0].kind, overview.new[0].hits) == ("stale read", 2)
     assert [case.id for cases in overview.failures.values() for case in cases] == ["test_own.py::test_refused"]
-    assert "power" in overview.results.unjudged[0]
+    assert "power" in overview.unjudged[0]
     assert untested("test") == {"test_skipped": "not today", "test_unwanted": DESELECTED}
     assert "you deselected" in formats.page_of(LATEST, overview).untested[0].what
     markdown = (LATEST / "summary.md").read_text()

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.harness.session.record import read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite.entry import LEFT, UNFIT
 from kingslayer.harness.session.suite.selection import FREE_PLACES_MIN
 from kingslayer.harness.session.views.situations import situation_rows
@@ -74,7 +74,7 @@ def test_the_page_shows_each_situation_as_reached_or_says_what_it_needs(pytester
     """Only the situations of the one selected test are reached, and the others fail nothing."""
     words = ("--cluster=3", "--cluster-seed=1", "--cluster-rate=30", "--cluster-option=conditions=killed+ahead")
     pytester.runpytest(*COORDINATOR, *words, "-k", "leader-under-fire-register").assert_outcomes(passed=1)
-    (rows,) = situation_rows(Overview([read_record(Path("store/latest-session").resolve())])).values()
+    (rows,) = situation_rows(result_of(read_record(Path("store/latest-session").resolve()))).values()
     assert {row.sentence: row.reached for row in rows if not row.needs} == {skewed_failovers.sentence: {"register": 1}}
     assert all(row.sentence in Path("store/latest-session/results.html").read_text() for row in rows)
 

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from kingslayer.harness.session.night.from_flags import batch_of
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.session import campaign
-from kingslayer.harness.session.campaign import Row
 from kingslayer.harness.session.findings import results_of
-from kingslayer.harness.session.night.from_flags import batch_of
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.sources.night_file import in_order
+from kingslayer.harness.session.views import rows as campaign
+from kingslayer.harness.session.views.rows import Row
 from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
 from tests.wording import gives

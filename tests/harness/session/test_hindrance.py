@@ -6,7 +6,7 @@ from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.session.findings import results_of
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.record import RecordedRun, RecordedTest, Replayed, SessionRecord
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.views.files import text
 from kingslayer.history.verdict import Anomaly, FaultOutcome, Summary
 from kingslayer.options.config import RunConfig
@@ -51,4 +51,4 @@ def test_a_marked_case_may_end_at_its_own_crash(is_case, hindered_systems):
     replayed = Replayed(KNOWN[0], "back", "1 of 1 run", known_line=1) if is_case else None
     test = RecordedTest("test", "xfailed", runs=(run,), replayed=replayed)
     record = SessionRecord(system="memory:1", header="", exit_code=0, cases=(test,), known=tuple(KNOWN))
-    assert len(Overview([record]).results.hindered) == hindered_systems
+    assert len(result_of(record).hindered) == hindered_systems

@@ -13,7 +13,7 @@ from kingslayer.harness.bugs.published import explanation
 from kingslayer.harness.bugs.shrink import changes
 from kingslayer.harness.bugs.shrink.cases import Case
 from kingslayer.harness.session.builds.identity import fingerprint
-from kingslayer.harness.session.night.run import run_night
+from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.history.op import Op

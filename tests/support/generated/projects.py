@@ -8,7 +8,7 @@ import sys
 from typing import NamedTuple
 
 from kingslayer.harness.session.record import read_record
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from tests.source import ROOT
 from tests.support.generated.replicated import FOLDER
 
@@ -71,4 +71,4 @@ def short_suite(folder, nodes, seed, options=()):
     environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": paths}
     with (folder / "log.txt").open("w") as log:
         code = subprocess.run(command, cwd=folder, env=environment, stdout=log, stderr=log, check=False).returncode
-    return code, Overview([read_record((folder / "store/latest-session").resolve())])
+    return code, result_of(read_record((folder / "store/latest-session").resolve()))

@@ -29,19 +29,23 @@ from kingslayer.api.errors import AnomalyFound, ContractError, HarnessError, Inc
 from kingslayer.harness.cluster import registry, testbeds
 from kingslayer.harness.cluster.configure import configure, with_options
 from kingslayer.harness.cluster.judging.promised import promises_of
+from kingslayer.harness.request import Request
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.journal import RunJournal
 from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.inline import InlinePool
 from kingslayer.harness.session.record import RecordedRun, RecordedTest, SessionRecord
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
+from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.sources.source import Listed
 from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function
 from kingslayer.harness.session.suite.plan import SuiteOptions, arguments_of, plan_suite
-from kingslayer.harness.session.suite.planned_run import PlannedRun
 from kingslayer.harness.session.suite.scope import scope_of
 from kingslayer.harness.session.views.files import HTML
-from kingslayer.harness.session.views.terminal import page_of
+from kingslayer.harness.session.views.page import page_of
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import scenario_in
@@ -102,36 +106,38 @@ def _check(job: _Job) -> Summary:
     __tracebackhide__ = True
     testbed = testbeds.Testbed.find(job.config)
     record = _empty_record(testbed, job.config)
-    start_s = time.monotonic()
+    requests = planned_runs(testbed, job.config, job.workers.interval)
+    endings: list[_Ending] = []
 
-    tests = []
-    failure = None
-    for run in planned_runs(testbed, job.config, job.workers.interval):
-        if failure:
-            tests.append(RecordedTest(run.test.id, "not run", "an earlier run has failed"))
-            continue
-        ending = _in_child(job._replace(config=run.config))
-        for doubt in ending.warnings:
-            warnings.warn(doubt, stacklevel=4)
+    def execute(config: RunConfig) -> Outcome:
+        ending = _in_child(job._replace(config=config))
         if ending.outcome is None:
             assert ending.error is not None
             raise ending.error
+        endings.append(ending)
+        return ending.outcome
 
-        failure = ending.error
-        summary = ending.outcome.summary
-        runs = (RecordedRun(ending.outcome, is_scenario=scenario_in(run.config.nemesis) is not None),)
-        tests.append(RecordedTest(run.test.id, "failed" if failure else "passed", str(failure or ""), runs))
+    session = Session(RunJournal(None, job.config.seed))
+    source = Listed(requests, is_late=lambda: any(ending.error for ending in endings))
+    tests = {request.test: RecordedTest(request.test, "not run", "an earlier run has failed") for request in requests}
+    for attempts in session.run(source, InlinePool(execute)):
+        for doubt in endings[-1].warnings:
+            warnings.warn(doubt, stacklevel=4)
+        test = attempts.request.test
+        failure = endings[-1].error
+        runs = tuple(RecordedRun.of(outcome, (), test) for outcome in attempts.outcomes)
+        tests[test] = RecordedTest(test, "failed" if failure else "passed", str(failure or ""), runs)
 
-    record = replace(record, cases=tuple(tests), seconds=time.monotonic() - start_s, exit_code=int(bool(failure)))
+    record = replace(record, tests=(*tests.values(),), seconds=session.journal.now_s(), exit_code=int(bool(failure)))
     if not failure and (untested := _untested(record, _definition_of(job.primitive))):
         failure = Inconclusive(f"no run has evidence for the promise {untested[0]}")
-        record = replace(record, cases=(*tests, RecordedTest("evidence", "failed", str(failure))), exit_code=1)
+        record = replace(record, tests=(*record.tests, RecordedTest("evidence", "failed", str(failure))), exit_code=1)
 
     results = visible(f"results: {_write_page(job, record)}")
     if failure:
         raise _with_line(failure, results)
     print(results, file=sys.stderr)
-    return summary
+    return attempts.outcomes[-1].summary
 
 
 def _importable_name(workers: Workers, primitive: Primitive | str, variables: Mapping[str, Any]) -> str | None:
@@ -169,16 +175,17 @@ def _configure(workers: Workers, system: str, workload: str) -> RunConfig:
     return replace(config, nemesis=faults, time_limit_s=given.time_limit_s, replay=given.replay if is_unnamed else "")
 
 
-def planned_runs(testbed: testbeds.Testbed, config: RunConfig, interval_s: float | None) -> list[PlannedRun]:
+def planned_runs(testbed: testbeds.Testbed, config: RunConfig, interval_s: float | None) -> list[Request]:
     """Return the suite's life cycles and races, and its test under the faults of `config`, if there are any."""
     filled = testbed.fill(config)
 
-    def runs_of(faults: tuple[str, ...], functions: Sequence[Function], values: Mapping[str, Any]) -> list[PlannedRun]:
+    def runs_of(faults: tuple[str, ...], functions: Sequence[Function], values: Mapping[str, Any]) -> list[Request]:
         asked = replace(filled, nemesis=faults)
         catalog = Catalog(testbed, asked, user_chose_faults=bool(faults))
         plan = plan_suite(catalog, SuiteOptions(RunDefaults(asked, interval_s)))
         tests = [test for test in plan.tests if test.function in functions and test.workload == config.workload]
-        return [plan.call_of(test, {**arguments_of(test), "seed": config.seed, **values}) for test in tests]
+        requests = [plan.call_of(test, {**arguments_of(test), "seed": config.seed, **values}) for test in tests]
+        return [replace(request, may_miss=False, group="") for request in requests]
 
     runs = runs_of((), (Function.LIFE_CYCLES, Function.RACES), {})
     if scenario_in(config.nemesis):  # it chooses its own length and scripts
@@ -207,13 +214,13 @@ def _empty_record(testbed: testbeds.Testbed, config: RunConfig) -> SessionRecord
 
 def _untested(record: SessionRecord, primitive: Primitive) -> list[str]:
     """Return the primitive's promises for which a whole suite would fail, because no run has evidence for them."""
-    evaded = {standing.promise.name for standing in Overview([replace(record, is_whole=True)]).evaded()}
+    evaded = {standing.promise.name for standing in result_of(replace(record, is_whole=True)).evaded}
     return [promise.name for promise in primitive.promises if promise.name in evaded]
 
 
 def _write_page(job: _Job, record: SessionRecord) -> Path:
     folder = job.store / f"{PREFIX}{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"
-    page = replace(page_of(folder, Overview([record])), title="Workers.check")
+    page = replace(page_of(folder, result_of(record)), title="Workers.check")
     if page.next_command and job.config.replay:  # no command can import Workers that have no name
         page = replace(page, next_command=job.config.replay)
     return RunFolder(folder).write(HTML, page.html())

@@ -90,12 +90,11 @@ def _say_last_line(summary: Summary, as_json: bool) -> None:
 def _until_one_fails(configs: Iterable[RunConfig], store: Path, as_json: bool) -> int:
     """Do one run after the other and print its verdict. Return the exit code of the first that is not valid."""
     from kingslayer.harness.run.store import RunFolder
-    from kingslayer.harness.session.pool.driver import drive
     from kingslayer.harness.session.pool.local_executor import LocalExecutor
     from kingslayer.harness.session.pool.pool import RunPool
 
     with RunPool(LocalExecutor(store, 1, shows_progress=True)) as pool:
-        for outcome in drive(pool, configs):
+        for outcome in pool.in_order(configs):
             summary = outcome.summary
             if as_json:
                 output.json_result(summary)

@@ -12,8 +12,10 @@ from kingslayer.addons.maelstrom.run import MaelstromResult, run
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.log import PytestLog
-from kingslayer.harness.plugin.runs import passing_on_signals, require_valid
+from kingslayer.harness.plugin.raising import raise_unless_passed
+from kingslayer.harness.plugin.runs import passing_on_signals
 from kingslayer.harness.run.signals.interrupt import Interrupted
+from kingslayer.harness.session.conclusions import conclude
 
 
 class Maelstrom:
@@ -57,7 +59,7 @@ class Maelstrom:
             pytest.skip(error.message)
         except HarnessError as error:
             raise error.with_traceback(None) from None  # our frames would hide the message
-        require_valid(result, "", self._stop_session)
+        raise_unless_passed(conclude(result, (), ""), self._stop_session)
         return result
 
     def _stop_session(self, why: str) -> None:

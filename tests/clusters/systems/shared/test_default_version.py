@@ -13,7 +13,7 @@ from kingslayer.clusters.systems.shared.server import DEFAULT_VERSIONS, ServerSy
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.registry import find_system, version_for_batch
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.session import campaign
+from kingslayer.harness.session.views import rows as campaign
 from kingslayer.text.extras import CLIENTS, install_extra
 from tests.versions import KEPT
 from tests.wording import gives

@@ -17,9 +17,9 @@ from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.harness.bugs.known import read_known
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.session.findings import Results
-from kingslayer.harness.session.night import run
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
+from kingslayer.harness.session.sources import rows as run
 from kingslayer.harness.session.sources.night_file import Night, SeedSeries, in_order, read_toml, series_of
 from kingslayer.harness.session.views.files import _literal, page_of
 from kingslayer.harness.session.views.omissions import missing_checks

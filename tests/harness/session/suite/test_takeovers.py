@@ -10,7 +10,7 @@ from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.cluster.untestable import lacks
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.record import RecordedRun, RecordedTest, SessionRecord
-from kingslayer.harness.session.result import Overview
+from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.plan import SuiteOptions, long_runs_early, plan_suite
@@ -73,7 +73,7 @@ def test_a_single_node_lacks_no_takeover(described):
 
 def test_the_page_lists_what_the_description_leaves_untested(described, tmp_path):
     record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2))
-    page = formats.page_of(tmp_path, Overview([record]))
+    page = formats.page_of(tmp_path, result_of(record))
     assert {"fencing", "a failover of db"} <= {what for what, _ in page.untested}
 
 
@@ -121,5 +121,5 @@ def test_the_page_asks_only_for_what_no_run_has_shown(has_shown, described):
     test = RecordedTest("test_scenario[renewal-fails]", "skipped", runs=(RecordedRun(outcome, is_scenario=True),))
     record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2), cases=[test])
 
-    needs = " ".join(row.needs for row in situation_rows(Overview([record]))["mine"])
+    needs = " ".join(row.needs for row in situation_rows(result_of(record))["mine"])
     assert ("a standby that takes over" in needs, "`key`" in needs) == (not has_shown, not has_shown)

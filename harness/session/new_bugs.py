@@ -1,7 +1,4 @@
-"""A running batch: its journal, its bugs, and how it shares its time between new runs and shrinking.
-
-A pytest session with a budget, a night, a campaign and a hunt each have one.
-"""
+"""The new bugs of a session that can resume. Each gets a case at once, and a shrunk one if there is time."""
 
 from __future__ import annotations
 
@@ -9,7 +6,6 @@ import math
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from statistics import median
 from typing import Final
 
 import msgspec
@@ -18,7 +14,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import HarnessError
 from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.known import Known
-from kingslayer.harness.bugs.replay.repetition import CASE_S, Repetition
+from kingslayer.harness.bugs.replay.repetition import Repetition
 from kingslayer.harness.bugs.shrink.run import shrink
 from kingslayer.harness.bugs.sightings import BugSighting, SightedBug
 from kingslayer.harness.bugs.tickets import store_tickets
@@ -32,17 +28,6 @@ from kingslayer.harness.session.whole_cases import WholeCases
 from kingslayer.options.settings_files import read_json
 from kingslayer.text.quoting import command_line
 
-SHRINK_SHARE: Final = 0.1
-"""The share of its time that a batch reserves for shrinking, once it has a new bug."""
-CASES_SHARE: Final = 0.25
-"""The largest share that it reserves for regression cases."""
-SHRINK_S_MAX: Final = 600.0
-"""The maximum time for shrinking one bug."""
-RUNS_MIN: Final = 4
-"""A bug gets the time of this many runs before the next one gets any. With fewer, nothing would be shrunk."""
-FIRST_S_MIN: Final = 5.0
-"""The least time in which shrinking the first bug is worth a try."""
-LATER_S_MIN: Final = 1.0
 OVERRUN_S: Final = 60.0
 """A run on a stuck cluster can take minutes. So long after the time for its bug, it is stopped."""
 RATES_EVERY_S: Final = 30.0
@@ -55,48 +40,31 @@ class _File(msgspec.Struct):
     elapsed_s: float = 0.0
 
 
-class Batch:
-    """The state of a batch, including what its journal has from before an interruption.
+class NewBugs:
+    """The anomalies of a session so far, including those that its journal has from before an interruption.
 
     Args:
-        seconds: the time budget; infinite if there is none.
         knows_published: whether the bugs in docs/findings.md count as known.
-        owes_case: whether the first bug gets FIRST_S_MIN for shrinking even past the budget.
 
     Attributes:
         repetitions: the regression cases that have run.
-        cases_s: the time that is reserved for regression cases after the search.
         tried: the results of shrinking.
     """
 
     def __init__(
-        self,
-        journal: RunJournal,
-        seconds: float,
-        known: Sequence[Known],
-        executor: ExecutorConfig,
-        log: Callable[[str], None],
-        *,
-        knows_published: bool,
-        owes_case: bool,
+        self, journal: RunJournal, known: Sequence[Known], log: Callable[[str], None], *, knows_published: bool
     ) -> None:
-        self.journal = journal
-        self.seconds = seconds
-        self.known = known
-        self.executor = executor
-        self.log = log
-        self.cases_s = 0.0
-        self.cases_s_max = min(SHRINK_S_MAX, CASES_SHARE * seconds)
-        self.repetitions: list[Repetition] = []
+        self._journal = journal
+        self._known = known
+        self._log = log
         self._knows_published = knows_published
-        self._owes_case = owes_case
+        self.repetitions: list[Repetition] = []
 
         self.tried: list[Tried] = []
         if (journal.folder / TRIED).exists():
             stored = read_json(journal.folder / TRIED, _File)
             self.tried = stored.tried
-            # Earlier shrinking has also used up time, which the journal's last run does not show.
-            journal.start_s -= max(0.0, stored.elapsed_s - journal.elapsed_s)
+            journal.count_until(stored.elapsed_s)
 
         self.sightings: list[BugSighting] = []
         self._outcomes: list[Outcome] = []
@@ -111,7 +79,7 @@ class Batch:
         self.write_cases()
 
     def _add(self, outcome: Outcome) -> list[BugSighting]:
-        seen = outcome.sightings(self.known, with_published=self._knows_published)
+        seen = outcome.sightings(self._known, with_published=self._knows_published)
         store_tickets(seen)
         self.sightings += seen
         self._outcomes.append(outcome)
@@ -130,12 +98,12 @@ class Batch:
         # No case can repeat an experiment, and a bug that is back has its case already.
         new = [seen for seen in self.sightings if not (seen.known or seen.summary.repeated_by)]
         findings, _, _ = sort_findings(self._outcomes, new, ())
-        self._whole_cases.update([finding for finding in findings if not self.is_back(finding)])
+        self._whole_cases.update([finding for finding in findings if not self._is_back(finding)])
 
         self._bugs_at_last_write = _new_bugs(self.sightings)
         self._written_s = time.monotonic()
 
-    def is_back(self, finding: FoundBug) -> bool:
+    def _is_back(self, finding: FoundBug) -> bool:
         """Return whether a new bug has appeared only as the own bug of regression cases."""
         assert finding.bug
         hits = (hit for repetition in self.repetitions for hit in repetition.hits)
@@ -148,7 +116,7 @@ class Batch:
         self.sightings += repetition.sightings
         self._outcomes += repetition.outcomes
 
-    def _unshrunk(self) -> list[SightedBug]:
+    def unshrunk(self) -> list[SightedBug]:
         """Return the new bugs that no shrunk case reproduces. Rare ones come first: a frequent one will be back."""
         sightings = [seen for seen in self.sightings if not seen.summary.repeated_by]  # `shrink` refuses an experiment
         for repetition in self.repetitions:
@@ -166,69 +134,25 @@ class Batch:
             bugs += groups(of_system, [result for result in self.tried if result.store not in other_stores])
         return sorted(bugs, key=lambda bug: len(bug.runs))
 
-    def reserve_for_cases(self, count: int) -> None:
-        """Keep a share of the budget for so many regression cases."""
-        self.cases_s = min(self.cases_s_max, CASE_S * count)
-
-    def left_s(self) -> float:
-        """Return what is left of the budget."""
-        return self.seconds - self.journal.now_s()
-
-    def run_s(self) -> float:
-        """Return how long a run usually takes."""
-        return median([outcome.seconds for outcome in self.journal.outcomes[-20:]] or [0])
-
-    def _shrink_s_min(self) -> float:
-        """Return the time below which no shrinking begins. It takes one run to reproduce a bug, and one to vary it."""
-        return LATER_S_MIN if self._owes_case else max(FIRST_S_MIN, 2 * self.run_s())
-
-    def shrinking_s(self) -> float:
-        """Return the time that is reserved for shrinking the bugs so far."""
-        if not self._owes_case and SHRINK_SHARE * self.seconds < self._shrink_s_min():
-            return 0.0
-        # The bugs are counted again only after new sightings.
+    def count(self) -> int:
+        """Return the number of `unshrunk` bugs. They are grouped again only after new sightings."""
         if self._counted_sightings != len(self.sightings):
             self._counted_sightings = len(self.sightings)
-            self._bug_count = len(self._unshrunk())
-        return min(SHRINK_SHARE * self.seconds, SHRINK_S_MAX * self._bug_count)
+            self._bug_count = len(self.unshrunk())
+        return self._bug_count
 
-    def search_left_s(self) -> float:
-        """Return what is left of the budget besides the time that is reserved."""
-        return self.left_s() - self.shrinking_s() - self.cases_s
-
-    def is_search_over(self, run_s: float = 0.0, *, may_use_reserve: bool = False) -> bool:
-        """Return whether another run of this length would cut into the reserved time, or else exceed the budget."""
-        if self.seconds == math.inf:
+    def shrink(self, bug: SightedBug, seconds: float, to: Path | None, executor: ExecutorConfig) -> bool:
+        """Shrink a bug to a case in `to`, or else in the session's folder. Return False if interrupted."""
+        result = _shrink_group(bug, seconds, to or self._journal.folder / CASES, executor, self._log)
+        if result is None:
             return False
-        has_begun_shrinking = bool(self.tried)
-        return has_begun_shrinking or (self.left_s() if may_use_reserve else self.search_left_s()) <= run_s
-
-    def shrink(self, to: Path | None = None) -> bool:
-        """Shrink each new bug to a case while time remains. Return False if interrupted.
-
-        Args:
-            to: the folder for the cases, if not the one in the batch's own folder.
-        """
-        self.write_cases()
-        while bugs := self._unshrunk():
-            left_s = self.left_s()
-            if self._owes_case and not self.tried:
-                least_s = FIRST_S_MIN
-            elif left_s >= self._shrink_s_min():
-                least_s = 0.0
-            else:
-                self.tried += map(_left_for_later, bugs)
-                break
-
-            fair_share_s = left_s / len(bugs)
-            useful_s = min(left_s, RUNS_MIN * self.run_s())
-            seconds = min(SHRINK_S_MAX, max(fair_share_s, useful_s, least_s))
-            result = _shrink_group(bugs[0], seconds, to or self.journal.folder / CASES, self.executor, self.log)
-            if result is None:
-                return False
-            self.tried.append(result)
-            RunFolder(self.journal.folder).write_json(TRIED, _File(self.tried, self.journal.now_s()))
+        self.tried.append(result)
+        RunFolder(self._journal.folder).write_json(TRIED, _File(self.tried, self._journal.now_s()))
         return True
+
+    def leave_for_later(self, bugs: Sequence[SightedBug]) -> None:
+        """Note for each of these bugs the command that shrinks it."""
+        self.tried += map(_left_for_later, bugs)
 
 
 def _new_bugs(sightings: Sequence[BugSighting]) -> set[tuple[str, str, Bug]]:

@@ -1,31 +1,22 @@
-"""Plans a campaign's combinations of system, workload and faults, and renders the results as a table."""
+"""The rows of a night or a campaign: each combination of system, workload and faults, with its results."""
 
 from __future__ import annotations
 
-import itertools
 import os
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from statistics import median_low
 from typing import Any, Final
 from urllib.parse import quote
 
 import msgspec
-from msgspec.structs import replace
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from kingslayer.api.errors import UsageError
-from kingslayer.harness.cluster import testbeds
-from kingslayer.harness.cluster.configure import configure
-from kingslayer.harness.cluster.registry import find_system, split_system, system_of, version_for_batch
 from kingslayer.harness.run.store import REPORT
-from kingslayer.harness.session.outcome import Outcome, combination
-from kingslayer.harness.subjects import kind_of
+from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history.verdict import WORST_FIRST
-from kingslayer.options.config import RunConfig
 from kingslayer.text.printable import visible
 
 
@@ -52,47 +43,6 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     faults: int
     anomalies: dict[str, int]
     replay: str = ""
-
-
-def plan(
-    systems: Sequence[str],
-    chosen: Sequence[str],
-    nemeses: Sequence[tuple[str, ...]],
-    values: Mapping[str, Any],
-) -> list[RunConfig]:
-    """Return one run configuration for each combination of system, workload and faults.
-
-    Args:
-        systems: as on the command line, such as "etcd:3.5.1".
-        chosen: names of workloads. If empty, every workload that the system supports.
-        nemeses: the families of faults of each combination.
-        values: all other options, by key.
-
-    Raises:
-        UsageError: a name is unknown.
-    """
-    configs = []
-    bug = values.get("options", {}).get("bug")
-    for text in systems:
-        name, version = split_system(text)
-        names = chosen or testbeds.workloads_for_bug(find_system(name)(version, {}), bug)
-        for workload, nemesis in itertools.product(names, nemeses):
-            configs.append(configure(text, {"seed": 0, **values, "workload": workload, "nemesis": nemesis}))
-    return configs
-
-
-def check(config: RunConfig) -> None:
-    """Validate one of a campaign's run configurations before any run starts.
-
-    Raises:
-        UsageError: this combination of system, workload and faults is not supported.
-        ClusterError: no backend works.
-    """
-    try:
-        kind_of(config).check(config)
-    except UsageError as error:
-        what = f"no run was started, because {' '.join(combination(config))} is not possible: {error.message}"
-        raise UsageError(what, error.hint) from error
 
 
 def by_row(outcomes: Sequence[Outcome]) -> dict[tuple[str, str, str], list[Outcome]]:
@@ -167,14 +117,3 @@ def show(found: Sequence[Row]) -> None:
 
 def _listed(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{name} ({count})" if count > 1 else name for name, count in counts.items())
-
-
-def with_obtainable_versions(configs: Sequence[RunConfig]) -> list[RunConfig]:
-    """Pin a fallback version for each system whose default version cannot be downloaded."""
-    fallbacks = {}
-    unpinned = {config.system: config for config in configs if not config.version}
-    for name, config in unpinned.items():
-        with suppress(UsageError):  # the first run reports it, with its command
-            if (version := version_for_batch(config)) != getattr(system_of(config), "version", ""):
-                fallbacks[name] = version
-    return [replace(config, version=config.version or fallbacks.get(config.system, "")) for config in configs]
