@@ -1,27 +1,21 @@
 """What the examples share: servers from Debian or conda-forge, and the mark `finds` for an expected anomaly."""
 
 import json
-import os
-import signal
 import socket
 import subprocess
 import sys
 import time
 from contextlib import contextmanager, suppress
-from functools import partial
 from importlib.metadata import version
 from typing import NamedTuple
 
 import pytest
 
-from kingslayer import AnomalyFound
-from kingslayer.clusters.agent.processes import die_with
-from kingslayer.clusters.systems.etcd import install as etcd
-from kingslayer.clusters.systems.redis import install as redis
-from kingslayer.clusters.systems.zookeeper import install as zookeeper
+from kingslayer import AnomalyFound, find_system
 
 START_S = 90
-COMMAND = "from kingslayer.harness.cli.main import main; main()"
+COMMAND = "from importlib.metadata import entry_points; entry_points(group='console_scripts')['kingslayer'].load()()"
+"""Runs the command `kingslayer`, whose script the environment of an example lacks."""
 
 
 class Server(NamedTuple):
@@ -37,7 +31,7 @@ def redis_server(tmp_path):
     port = free_port()
     options = ["--bind", "127.0.0.1", "--port", port, "--dir", tmp_path, "--save", ""]
     options += ["--appendonly", "yes", "--appendfsync", "always"]
-    return Server(f"127.0.0.1:{port}", command_of(redis.install(redis.default_version()), options))
+    return Server(f"127.0.0.1:{port}", command_of("redis", "7.0.15", options))
 
 
 @pytest.fixture
@@ -58,7 +52,7 @@ def zookeeper_server(tmp_path):
     )
     options = ["-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
     options += ["org.apache.zookeeper.server.ZooKeeperServerMain", settings]
-    return Server(f"127.0.0.1:{port}", command_of(zookeeper.install("3.9.3"), options))
+    return Server(f"127.0.0.1:{port}", command_of("zookeeper", "3.9.3", options))
 
 
 @pytest.fixture
@@ -75,7 +69,7 @@ def etcd_server(tmp_path):
     options = ["--data-dir", tmp_path / "etcd", "--listen-peer-urls", f"http://127.0.0.1:{free_port()}"]
     options += ["--listen-client-urls", f"http://{address}", "--advertise-client-urls", f"http://{address}"]
     options += ["--heartbeat-interval", 50, "--election-timeout", 500]
-    return Server(address, command_of(etcd.install("3.5.30"), options))
+    return Server(address, command_of("etcd", "3.5.30", options))
 
 
 @pytest.fixture
@@ -96,7 +90,8 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def command_of(installed, options):
+def command_of(system, release, options):
+    installed = find_system(system)(release).installed
     variables = [f"{name}={value}" for name, value in installed.environment.items()]
     return ["env", *variables, *installed.command, *map(str, options)]
 
@@ -105,8 +100,7 @@ def command_of(installed, options):
 def running(server, log, question, answer):
     """Start a server, wait until it gives the answer, and kill it after the block. It also ends if pytest is killed."""
     with log.open("ab") as output:
-        end_with_us = partial(die_with, os.getpid(), signal.SIGKILL)
-        process = subprocess.Popen(server.command, stdout=output, stderr=output, preexec_fn=end_with_us)
+        process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *server.command], stdout=output, stderr=output)
     try:
         deadline = time.monotonic() + START_S
         while answer not in reply(server.address, question):

@@ -8,9 +8,7 @@ from pymongo import AsyncMongoClient, WriteConcern
 from pymongo.errors import DuplicateKeyError, NotPrimaryError, PyMongoError, ServerSelectionTimeoutError
 from pymongo.read_concern import ReadConcern
 
-from kingslayer import ClusterError, Definite, NodeStatus, NotLeader, SystemInfo
-from kingslayer.clusters.packages.fetch import Server, ensure, find
-from kingslayer.clusters.packages.sources import Conda
+from kingslayer import ClusterError, Definite, NodeStatus, NotLeader, ServerFiles, SystemInfo
 
 PORT = 27017
 BOOT_S = 120
@@ -50,11 +48,11 @@ class Mongo:
         self.facets = {"register": lambda node, options: MongoRegister(self._connect(node.ip), options)}
 
     async def install(self):
-        return [self._files]
+        return [self._files.folder]
 
     @property
     def _files(self):
-        return ensure(Server("mongodb", self.version, [Conda("mongodb", self.version)]))
+        return ServerFiles.from_conda("mongodb", self.version)
 
     async def boot(self, nodes):
         await asyncio.gather(*map(self.start, nodes))
@@ -64,7 +62,7 @@ class Mongo:
         await self._wait(nodes, self.ready)
 
     async def start(self, node):
-        mongod = str(find(self._files, "bin/mongod"))
+        mongod = str(self._files.find("bin/mongod"))
         flags = ["--replSet=test", f"--bind_ip={node.ip}", "--nounixsocket", "--wiredTigerCacheSizeGB=0.25"]
         await node.start([mongod, f"--dbpath={node.folder}", "--oplogSize=64", "--quiet", *flags])
 

@@ -7,20 +7,23 @@ import asyncio
 import compileall
 import json
 import secrets
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import groupby
 
 import asyncpg
 import pytest
 from postgres_system import PACKAGES as POSTGRES
 
-from kingslayer import AnomalyFound, ClusterError, Definite, NodeStatus, SystemInfo
-from kingslayer.clusters.packages.debian import Packages
-from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
-from kingslayer.clusters.systems.etcd import Etcd
-from kingslayer.clusters.systems.shared.choices import choose_version
-from kingslayer.clusters.systems.shared.http import get
-from kingslayer.clusters.systems.shared.server import write_files
+from kingslayer import (
+    AnomalyFound,
+    ClusterError,
+    Definite,
+    NodeStatus,
+    ServerFiles,
+    SystemInfo,
+    UsageError,
+    find_system,
+)
 
 PACKAGES = [
     "postgresql-client-15", "python3-dateutil", "python3-dnspython", "python3-etcd", "python3-psutil",
@@ -62,32 +65,35 @@ class Patroni:
     )
 
     def __init__(self, version="", options=None):
-        self.version = choose_version(version, sorted(VERSIONS), "Patroni")
+        self.version = version or max(VERSIONS)
+        if self.version not in VERSIONS:
+            raise UsageError(f"this example has no Patroni {version}", f"choose one of {', '.join(VERSIONS)}")
         self._suite, self.ttl_s = VERSIONS[self.version]
         self._synchronous = (options or {}).get("replication") == "synchronous"
-        self._etcd = Etcd()
+        self._etcd = find_system("etcd")()
         self._token = secrets.token_hex(8)
         self._ips = {}
         self.facets = {"register": lambda node, options: Register([node.ip, *self._ips.values()])}
 
     @property
     def _files(self):
-        return ensure(Server("patroni-dependencies", "15", [Packages("bookworm", POSTGRES + PACKAGES)]))
+        return ServerFiles.from_debian("patroni-dependencies", "15", suite="bookworm", packages=POSTGRES + PACKAGES)
 
     @property
     def _modules(self):
-        patroni = ensure(Server("patroni", self.version, [Packages(self._suite, ["patroni"])]))
-        return [patroni / MODULES, self._files / MODULES]
+        patroni = ServerFiles.from_debian("patroni", self.version, suite=self._suite, packages=["patroni"])
+        return [patroni.folder / MODULES, self._files.folder / MODULES]
 
     async def install(self):
         for folder in self._modules:
             compileall.compile_dir(folder, quiet=2)  # the nodes cannot write there
-        return [self._files, self._modules[0], *await self._etcd.install()]
+        return [self._files.folder, self._modules[0], *await self._etcd.install()]
 
     async def boot(self, nodes):
         self._ips = {node.name: node.ip for node in nodes}
         for node in nodes:
-            await write_files(node, {"patroni.yml": json.dumps(self._settings(node))})
+            settings = json.dumps(self._settings(node))
+            await node.run(["sh", "-c", 'printf %s "$1" > "$2"', "sh", settings, f"{node.folder}/patroni.yml"])
             await self.start(node)
         for _ in range(240):
             await asyncio.sleep(0.5)
@@ -111,7 +117,7 @@ class Patroni:
         return {
             "scope": "test",
             "name": node.name,
-            "etcd3": {"hosts": [f"{ip}:{Etcd.port}" for ip in self._ips.values()]},
+            "etcd3": {"hosts": [f"{ip}:{self._etcd.port}" for ip in self._ips.values()]},
             "restapi": {"listen": f"{node.ip}:8008", "connect_address": f"{node.ip}:8008"},
             "watchdog": {"mode": "off"},
             "bootstrap": {"dcs": cluster, "initdb": ["no-locale", "no-sync"]},
@@ -119,7 +125,7 @@ class Patroni:
                 "listen": f"{node.ip}:5432",
                 "connect_address": f"{node.ip}:5432",
                 "data_dir": f"{node.folder}/postgres",
-                "bin_dir": str(find(self._files, "usr/lib/postgresql/*/bin")),
+                "bin_dir": str(self._files.find("usr/lib/postgresql/*/bin")),
                 "authentication": {"superuser": {"username": "test"}, "replication": {"username": "replica"}},
                 "pg_hba": ["host all all all trust", "host replication all all trust"],
                 "parameters": {"unix_socket_directories": "", "dynamic_shared_memory_type": "mmap"},
@@ -128,7 +134,7 @@ class Patroni:
         }
 
     async def start(self, node):
-        env = {"LD_LIBRARY_PATH": libraries(self._files), "PYTHONPATH": ":".join(map(str, self._modules))}
+        env = {"LD_LIBRARY_PATH": self._files.library_path, "PYTHONPATH": ":".join(map(str, self._modules))}
         await node.start(["sh", "-c", START, "start", *self._etcd.command(node, self._ips, self._token)], env=env)
 
     async def ready(self, node):
@@ -150,8 +156,12 @@ class Patroni:
 async def says(node, path):
     """Return whether one of Patroni's health checks succeeds."""
     with suppress(OSError):
-        await get(node.ip, 8008, path, timeout_s=2)
-        return True
+        async with asyncio.timeout(2):
+            reader, writer = await asyncio.open_connection(node.ip, 8008)
+            with closing(writer):
+                writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                answer = await reader.read()
+        return answer.split()[1:2] == [b"200"]
     return False
 
 

@@ -5,9 +5,7 @@ import json
 
 import asyncpg
 
-from kingslayer import ClusterError, Definite, SystemInfo
-from kingslayer.clusters.packages.debian import Packages
-from kingslayer.clusters.packages.fetch import Server, ensure, find, libraries
+from kingslayer import ClusterError, Definite, ServerFiles, SystemInfo
 
 PACKAGES = [
     "postgresql-15", "libaudit1", "libcap-ng0", "libcap2", "libcom-err2", "libffi8", "libgcc-s1", "libgcrypt20",
@@ -51,11 +49,11 @@ class Postgres:
         self.facets = {"transactions": lambda node, options: Transactions(node.ip, options.get("isolation"))}
 
     async def install(self):
-        return [self._files]
+        return [self._files.folder]
 
     @property
     def _files(self):
-        return ensure(Server("postgresql", self.version, [Packages("bookworm", PACKAGES)]))
+        return ServerFiles.from_debian("postgresql", self.version, suite="bookworm", packages=PACKAGES)
 
     async def boot(self, nodes):
         if len(nodes) != 1:
@@ -68,8 +66,8 @@ class Postgres:
         raise ClusterError("postgres does not serve", (await nodes[0].read("server.log", tail_bytes=1000)).decode())
 
     async def start(self, node):
-        programs = str(find(self._files, "usr/lib/postgresql/*/bin"))
-        paths = f"LD_LIBRARY_PATH={libraries(self._files)}"
+        programs = str(self._files.find("usr/lib/postgresql/*/bin"))
+        paths = f"LD_LIBRARY_PATH={self._files.library_path}"
         await node.start(["env", paths, "sh", "-c", START, "start", node.folder, programs])
 
     async def ready(self, node):

@@ -72,10 +72,12 @@ from kingslayer.api.protocols import System as System
 from kingslayer.api.protocols import Unavailable as Unavailable
 from kingslayer.api.system_info import SystemInfo as SystemInfo
 from kingslayer.checkers import checker_for as checker_for
+from kingslayer.clusters.packages.server_files import ServerFiles as ServerFiles
 from kingslayer.harness.cluster.experiment.api import ActiveFault as ActiveFault
 from kingslayer.harness.cluster.experiment.api import Experiment as Experiment
 from kingslayer.harness.cluster.experiment.api import TimedOut as TimedOut
 from kingslayer.harness.cluster.experiment.pending import Pending as Pending
+from kingslayer.harness.cluster.registry import find_system as find_system
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.harness.cluster.testbeds import run as run
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
