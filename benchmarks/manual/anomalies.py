@@ -1,7 +1,7 @@
 """Write docs/anomalies/, one page with a picture for each kind of anomaly: python -m benchmarks.manual.anomalies
 
 The real checkers judge a small history of each kind, and the code of the report draws what they find. The histories are
-the examples of docs/reference/models.md, and those of workloads in anomalies.jsonl.
+the smallest examples in the tests of the models, and those of workloads in anomalies.jsonl.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def _histories() -> Iterator[tuple[str, Sequence[Checker], History]]:
         else:
             checkers = workloads.find(workload)({}).checkers() if workload else of_every_run()
         yield kind, [each for each in checkers if not isinstance(each, FacetRule)], History(events)
-    for name, kind, example in models.rows():
+    for name, kind, example in models.EXAMPLES:
         yield kind, [models.checker_of(name)], History(models.history(example).events, timing=UNTIMED)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from benchmarks.manual.texts import MissingText, as_toml, default_of, one_line, paragraphs_of, prose, table
+from benchmarks.manual.texts import MissingText, as_toml, codes, default_of, one_line, paragraphs_of, prose, table
 from kingslayer.clusters.backends.docker import CAPABILITIES
 from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.harness.cli.lists import parameters_of
@@ -17,7 +17,7 @@ from kingslayer.nemesis.families.crash_point import CrashPointParams
 from kingslayer.nemesis.families.lose_answer import LoseAnswerParams
 from kingslayer.nemesis.families.membership import MembershipParams
 from kingslayer.nemesis.families.packets import PacketsParams
-from kingslayer.nemesis.family import Family
+from kingslayer.nemesis.family import Family, Resource
 from kingslayer.nemesis.targets import TargetParams
 
 LENDERS = {
@@ -53,6 +53,17 @@ def _row(family: Family) -> Sequence[str]:
         needs.append("not in `all`")
     link = f"[{family.name}](#{family.name})"
     return link, family.summary, ", ".join(family.effects), ", ".join(sorted(capabilities)), ", ".join(needs)
+
+
+def overlaps() -> str:
+    """Return the table of the resources that each family reserves."""
+    rows = []
+    for resource in typing.get_args(Resource):
+        families = [family for family in built_in() if resource in family.resources]
+        on_targets = codes(family.name for family in families if not family.cluster_wide)
+        on_all_nodes = codes(family.name for family in families if family.cluster_wide)
+        rows.append((f"`{resource}`", on_targets, on_all_nodes))
+    return table(("resource", "changed on the affected nodes by", "changed on all nodes by"), rows)
 
 
 def sections() -> str:

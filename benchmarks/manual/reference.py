@@ -14,6 +14,7 @@ from typing import Any
 import jinja2
 
 from benchmarks.manual import (
+    check_tables,
     command_tables,
     fault_tables,
     key_tables,
@@ -27,7 +28,7 @@ from benchmarks.manual import (
 ROOT = Path(__file__).parents[2]
 TEMPLATES = Path(__file__).with_name("pages")
 SCHEMA = ROOT / "harness/templates/editor/kingslayer.schema.json"
-PARTS = (command_tables, fault_tables, key_tables, scenario_tables, stored_tables, texts, workload_tables)
+PARTS = (check_tables, command_tables, fault_tables, key_tables, scenario_tables, stored_tables, texts, workload_tables)
 """The modules that a template can call by their names."""
 NOTICE = "<!-- Do not edit: `python -m benchmarks.manual.reference` writes this from the code and {template} -->"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from benchmarks.manual import key_tables
 from benchmarks.manual.texts import codes, table, text_of
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.scenarios.conditions import WORDS, Conditions
@@ -48,3 +49,10 @@ def groups() -> str:
     """Return the table of the words that stand for several workloads."""
     rows = [(f"`{trait}`", text_of(Trait, trait.name), codes(ranked([trait]))) for trait in Trait if ranked([trait])]
     return table(("group", "what its members have in common", "workloads, in order"), rows)
+
+
+def keys_for_users() -> str:
+    """Return the table of the keys of [scenario], without those that only the suite reads."""
+    spec = scenarios.ScenarioSpec
+    of_suite = [name for name in spec.__struct_fields__ if text_of(spec, name).startswith("For a built-in scenario")]
+    return key_tables.keys(spec, hidden=of_suite)

@@ -12,7 +12,6 @@ from kingslayer.checkers.symptoms import judged
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from tests.checkers.histories import SECOND_NS, Did, fault, history
-from tests.source import ROOT
 
 STOPS = "fails-calls damages-data fails-disk limits-memory signals"
 SAME_PROCESS = {
@@ -111,30 +110,6 @@ def test_any_change_of_the_table_is_noticed(monkeypatch):
         with pytest.raises(AssertionError):  # noqa: PT012
             for sign in row.kinds:
                 test_a_fault_excuses_its_own_signs_on_its_own_nodes_in_its_own_time(sign)
-
-
-def manual_rows():
-    for row in excuses.EXCUSES:
-        effects = ", ".join(f"`{effect}`" for effect in row.effects) or "no fault"
-        where = f"the nodes that the fault hit, {row.window.value}" if row.window else "everywhere"
-        if row.ends_with_recovery:
-            where += ", unless the node has recovered"
-        kinds = "; ".join(f"{sign.value[1]} (*{sign.value[0]}*)" for sign in row.kinds)
-        yield f"| {effects} | {where} | {kinds} | {row.why} |"
-
-
-@pytest.mark.syrupy_snapshot
-def test_the_manual_lists_the_table(request):
-    """`make wording` writes the list into the page."""
-    page, head = (
-        ROOT / "docs/reference/checks.md",
-        "| effect | where and when | what it excuses (*check*) | why |\n|---|---|---|---|\n",
-    )
-    before, _, rest = page.read_text().partition(head)
-    wanted = before + head + "\n".join(manual_rows()) + "\n\n" + rest.partition("\n\n")[2]
-    if request.config.getoption("--snapshot-update", False):
-        page.write_text(wanted)
-    assert page.read_text() == wanted
 
 
 def test_a_fault_that_was_not_healed_goes_on_excusing():

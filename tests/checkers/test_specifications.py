@@ -14,7 +14,6 @@ from kingslayer.checkers.locks import specification as of_holds
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.checker import MutualExclusion
 from kingslayer.checkers.specifications import NO, YES, AnsweredRequest, first_unexplained
-from kingslayer.checkers.tasks import specification as of_tasks
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.ledger import Attempt, Ledger
@@ -22,7 +21,6 @@ from kingslayer.primitives.registry import resolve
 from tests.checkers.drawn_tasks import draw
 from tests.checkers.histories import Did, fault, history, stall
 from tests.checkers.test_weaker_forms import TTL, random_steps
-from tests.source import ROOT
 from tests.wording import gives
 
 KEY = "cycle1"
@@ -350,21 +348,3 @@ def test_the_rules_for_tasks_accuse_only_what_the_specification_forbids(random, 
     features = Features(**QUEUE, without=without)
     oracle = TaskAnswers(NoRules(features, TTL))
     assert oracle.check(events).anomalies or not Claims(features, TTL).check(events).anomalies
-
-
-@pytest.mark.syrupy_snapshot
-def test_the_manual_prints_the_specifications(request):
-    """`make wording` writes both tables into the page."""
-    page = ROOT / "docs/reference/specifications.md"
-    wanted = page.read_text()
-    for noun, rules in (("hold", of_holds.RULES), ("task", of_tasks.RULES)):
-        head = f"| request | finds the {noun} | answer | effect | not with |\n|---|---|---|---|---|\n"
-        rows = [
-            f"| {rule.request} | {', '.join(rule.standings)} | {rule.answer} | {rule.effect} | {rule.unless} |\n"
-            for rule in rules
-        ]
-        before, _, rest = wanted.partition(head)
-        wanted = before + head + "".join(rows) + "\n" + rest.partition("\n\n")[2]
-    if request.config.getoption("--snapshot-update", False):
-        page.write_text(wanted)
-    assert page.read_text() == wanted

@@ -1,23 +1,18 @@
-"""The manual's tables of options, defaults and overlapping faults are held to the code."""
+"""The manual's tables of options and defaults are held to the code."""
 
 from __future__ import annotations
 
-import dataclasses
 import re
-from typing import get_args
 
 import msgspec
 import pytest
 
-from kingslayer import Cause, Workers
+from kingslayer import Cause
 from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
-from kingslayer.harness.cli.main import cli
 from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.session.sources.night_file import Night
-from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.family import Resource
 from tests.source import ROOT
 
 LISTED_ELSEWHERE = {"bug"}
@@ -39,19 +34,6 @@ def quoted(cell: str) -> list[str]:
 def words(cell: str) -> set[str]:
     """Return the words of a cell, up to a restriction such as ", on etcd"."""
     return set(re.findall(r"[\w-]+", cell.partition(", on ")[0]))
-
-
-def test_the_table_of_overlaps_is_what_the_families_hold():
-    """Each family stands in the row of each resource that it reserves, and in the column of its reach."""
-    rows = table("reference/schedules.md", "Which faults can overlap")
-    stated = {quoted(part)[0]: [set(quoted(cell)) for cell in cells] for part, *cells in rows}
-    assert stated == {
-        part: [
-            {name for name, each in FAMILIES.items() if part in each.resources and each.cluster_wide == is_wide}
-            for is_wide in (False, True)
-        ]
-        for part in get_args(Resource)
-    }
 
 
 def test_the_options_of_systems_have_their_values_and_defaults():
@@ -94,20 +76,13 @@ def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:
     return {each.name: each.default for each in msgspec.structs.fields(struct)}
 
 
-def defaults_of_command(name: str) -> dict[str, object]:
-    """Return the default of each option of a command."""
-    return {each.name: each.default for each in cli.commands[name].params}
-
-
 @pytest.mark.parametrize(
     ("page", "heading", "column", "defaults"),
     [
         ("addons/maelstrom.md", "Flags", 1, defaults_of(Options)),
         ("reference/hunts.md", "The file", 2, defaults_of(Night)),
-        ("reference/workers.md", "Other arguments", 1, {one.name: one.default for one in dataclasses.fields(Workers)}),
-        ("reference/cases.md", "Options", 1, defaults_of_command("shrink")),
     ],
-    ids=["maelstrom", "night", "workers", "shrink"],
+    ids=["maelstrom", "night"],
 )
 def test_a_table_of_settings_has_the_defaults_of_the_code(page, heading, column, defaults):
     """A default that is a number or a name stands in the row of its setting."""
