@@ -68,7 +68,7 @@ PARTS: Final = {
             "checkers/premises.py",
             "checkers/tasks/disappearance.py",
             "contract/*.py",
-            "harness/run/withdrawals.py",
+            "harness/annotators/withdrawals.py",
             "history/timeline.py",
         ],
         tests=[

@@ -25,7 +25,7 @@ from kingslayer.harness.bugs.checkout import portable, project_of
 from kingslayer.harness.bugs.known import ANY_VERSION, Known, read_known
 from kingslayer.harness.bugs.rates import Rate
 from kingslayer.harness.cluster.configure import as_stored
-from kingslayer.harness.cluster.given_scripts import check_scripts, playing, workload_of
+from kingslayer.harness.cluster.planning.given_scripts import check_scripts, playing, workload_of
 from kingslayer.harness.cluster.registry import (
     find_faults,
     find_system,

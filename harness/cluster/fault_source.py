@@ -12,7 +12,7 @@ from kingslayer.generator import Generator
 from kingslayer.harness.cluster.driving.aim import Aim
 from kingslayer.harness.cluster.driving.pace import Pace
 from kingslayer.harness.cluster.driving.spent_growth import SpentGrowth
-from kingslayer.harness.cluster.planning import END_MARGIN_S, Measurements, Plan
+from kingslayer.harness.cluster.planning.planner import END_MARGIN_S, Measurements, Plan
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.nemesis import MomentWatcher

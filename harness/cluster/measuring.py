@@ -19,7 +19,7 @@ from kingslayer.harness.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.cluster.driving.failover import measure_failover
 from kingslayer.harness.cluster.driving.takeover import Takeover
 from kingslayer.harness.cluster.evidence import logs, node_checks, recovery
-from kingslayer.harness.cluster.planning import Asked, Holds, Measurements
+from kingslayer.harness.cluster.planning.planner import Asked, Holds, Measurements
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.run.signals.interrupt import unless

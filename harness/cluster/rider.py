@@ -34,7 +34,7 @@ from kingslayer.generator import Generator, clients
 from kingslayer.harness.cluster.boot_crashes import CrashedAtBoot
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.barrier import Stage
-from kingslayer.harness.cluster.prepared import Prepared
+from kingslayer.harness.cluster.planning.draft import Prepared
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.workload_subject import WorkloadSubject
 from kingslayer.harness.run.observer import Observer, Quiet, Result

@@ -20,7 +20,7 @@ from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.cluster.open_files import allow_open_files
-from kingslayer.harness.cluster.prepared import Prepared
+from kingslayer.harness.cluster.planning.draft import Prepared
 from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.cluster.rider import run_together
 from kingslayer.harness.cluster.sandboxed.choice import sandbox_of

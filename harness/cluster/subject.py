@@ -41,7 +41,7 @@ from kingslayer.harness.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.cluster.fault_source import FaultSource, PlannedFaults, Setting
 from kingslayer.harness.cluster.judging.alarms import Alarms
 from kingslayer.harness.cluster.measuring import Measuring, ScratchWorkload
-from kingslayer.harness.cluster.planning import Asked, Holds, Measurements, plan
+from kingslayer.harness.cluster.planning.planner import Asked, Holds, Measurements, plan
 from kingslayer.harness.cluster.workload_subject import FinalOperations, Shared, WorkloadSubject
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import Job, Run, Started

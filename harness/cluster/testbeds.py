@@ -26,12 +26,11 @@ from kingslayer.clusters.backends.choice import choose_backend
 from kingslayer.clusters.cache import cache_folder
 from kingslayer.clusters.packages import answers
 from kingslayer.contract.withdrawal import Withdrawal
-from kingslayer.harness.cluster.beside import check_beside, configs_beside, options_offered
+from kingslayer.harness.annotators.withdrawals import check_entries
 from kingslayer.harness.cluster.clients.adapters import ADAPTERS, facet_factory
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.configure import as_stored, read_options, with_options
 from kingslayer.harness.cluster.default_backend import best_backend
-from kingslayer.harness.cluster.driving.conditions import with_drawn_conditions
 from kingslayer.harness.cluster.driving.scenario import (
     is_store,
     unmixed,
@@ -40,10 +39,12 @@ from kingslayer.harness.cluster.driving.scenario import (
     workloads_of,
 )
 from kingslayer.harness.cluster.evidence.certainty import KNOWN_BUGS
-from kingslayer.harness.cluster.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.cluster.open_files import allow_open_files
 from kingslayer.harness.cluster.own_faults import fault_files, use_faults_of
-from kingslayer.harness.cluster.prepared import Prepared
+from kingslayer.harness.cluster.planning.beside import check_beside, configs_beside, options_offered
+from kingslayer.harness.cluster.planning.conditions import with_drawn_conditions
+from kingslayer.harness.cluster.planning.draft import Prepared
+from kingslayer.harness.cluster.planning.given_scripts import check_scripts, with_own_faults
 from kingslayer.harness.cluster.registry import (
     find_faults,
     find_system,
@@ -62,7 +63,6 @@ from kingslayer.harness.run.signals.interrupt import alarms_end, certainly, may_
 from kingslayer.harness.run.signals.interrupt import run as run_loop
 from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.signals.watchdog import BLOCKED_S
-from kingslayer.harness.run.withdrawals import check_entries
 from kingslayer.harness.sandboxes.caller import SandboxedRun
 from kingslayer.harness.sandboxes.files import files_for
 from kingslayer.harness.sandboxes.sandbox import Sandbox, SandboxJob

@@ -26,7 +26,6 @@ from kingslayer.harness.cluster.clients.checked_facets import DescribedClient
 from kingslayer.harness.cluster.clients.separate_keys import key_suffix
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.barrier import Barrier, Stage
-from kingslayer.harness.cluster.driving.conditions import played_episodes
 from kingslayer.harness.cluster.driving.features import features_of
 from kingslayer.harness.cluster.driving.kept import KeptPlays
 from kingslayer.harness.cluster.driving.load import TypicalLoad
@@ -50,7 +49,8 @@ from kingslayer.harness.cluster.fault_source import FaultSource, Setting
 from kingslayer.harness.cluster.judging.criteria import criteria
 from kingslayer.harness.cluster.judging.promised import promises_of
 from kingslayer.harness.cluster.judging.stopped_faults import stopped_faults
-from kingslayer.harness.cluster.planning import Plan
+from kingslayer.harness.cluster.planning.conditions import played_episodes
+from kingslayer.harness.cluster.planning.planner import Plan
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import FaultCalls, Job, Played, Run, Started, Subject

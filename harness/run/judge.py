@@ -27,13 +27,13 @@ from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fa
 from kingslayer.checkers.ttl_limit import with_ttl_limit
 from kingslayer.contract.freedoms import freedoms_of, under_contract
 from kingslayer.contract.terms import Contract
+from kingslayer.harness.annotators.evidence import evidence_of
+from kingslayer.harness.annotators.store_notes import with_store_notes
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.doubts import with_doubts
-from kingslayer.harness.run.evidence import evidence_of
 from kingslayer.harness.run.problems import all_faults_missed, end_event, has_completed, problems_of
 from kingslayer.harness.run.remarks import early_end_remarks, missed_remarks, remarks_of
 from kingslayer.harness.run.signals.computing import interruptible
-from kingslayer.harness.run.store_notes import with_store_notes
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.history import History
@@ -175,7 +175,7 @@ def judge(
         return summary
 
     # The check of an imported history need not wait for the import of all fault families.
-    from kingslayer.harness.run.withdrawals import with_contract
+    from kingslayer.harness.annotators.withdrawals import with_contract
 
     return with_contract(summary, freedoms_of(history))
 

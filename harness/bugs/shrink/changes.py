@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.bugs.shrink.cases import FAULTS_FEW, REST_S, Case, at, length_s
-from kingslayer.harness.cluster.beside import with_workloads
+from kingslayer.harness.cluster.planning.beside import with_workloads
 from kingslayer.harness.cluster.registry import find_system, find_workload
 from kingslayer.harness.session.suite.swarm import swarm
 from kingslayer.harness.subjects import kind_of

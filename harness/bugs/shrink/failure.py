@@ -18,7 +18,7 @@ from kingslayer.harness.bugs.shrink.cases import Case
 from kingslayer.harness.bugs.shrink.guesses import as_played, guesses
 from kingslayer.harness.bugs.shrink.trials import OK_MIN, Goal
 from kingslayer.harness.bugs.sightings import BugSighting, grouped, sightings_of
-from kingslayer.harness.cluster.beside import with_scenario_options
+from kingslayer.harness.cluster.planning.beside import with_scenario_options
 from kingslayer.harness.cluster.registry import find_faults, find_workload
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.stored_runs import check_run

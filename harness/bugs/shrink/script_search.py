@@ -20,8 +20,8 @@ from kingslayer.harness.bugs.bug import AnomalyTraits, Bug
 from kingslayer.harness.bugs.rates import Rate
 from kingslayer.harness.bugs.shrink.script_changes import outlasting, playable, size, smaller
 from kingslayer.harness.bugs.shrink.script_sightings import ScriptSighting, script_sightings
-from kingslayer.harness.cluster.beside import with_workloads
-from kingslayer.harness.cluster.given_scripts import playing, source_of
+from kingslayer.harness.cluster.planning.beside import with_workloads
+from kingslayer.harness.cluster.planning.given_scripts import playing, source_of
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.outcome import Outcome

@@ -12,8 +12,8 @@ from kingslayer import workloads
 from kingslayer.api.features import PORTABLE_GRANTS
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
-from kingslayer.harness.cluster.driving.conditions import asks_both_sides
 from kingslayer.harness.cluster.driving.scenario import is_store
+from kingslayer.harness.cluster.planning.conditions import asks_both_sides
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.history.effects import Effect

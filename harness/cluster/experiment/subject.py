@@ -15,7 +15,7 @@ from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.scripts import can_move_holders
 from kingslayer.harness.cluster.experiment.source import FaultsOfTest
 from kingslayer.harness.cluster.fault_source import Setting
-from kingslayer.harness.cluster.prepared import Prepared
+from kingslayer.harness.cluster.planning.draft import Prepared
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.run.runner import Run, Started
 from kingslayer.history.history import History

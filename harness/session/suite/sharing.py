@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.protocols import System
-from kingslayer.harness.cluster.beside import WORKLOADS
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
+from kingslayer.harness.cluster.planning.beside import WORKLOADS
 from kingslayer.harness.session.outcome import Outcome, is_judged
 from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.harness.session.suite.planned_run import PlannedRun

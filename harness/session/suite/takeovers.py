@@ -10,10 +10,10 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
-from kingslayer.harness.cluster import planning
 from kingslayer.harness.cluster.driving.scenario import promises_failover, unmixed
 from kingslayer.harness.cluster.driving.takeover import Takeover
-from kingslayer.harness.cluster.planning import Asked, Measurements
+from kingslayer.harness.cluster.planning import planner as planning
+from kingslayer.harness.cluster.planning.planner import Asked, Measurements
 from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.harness.session.suite.plan import SuitePlan
 from kingslayer.nemesis import scenarios

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from kingslayer import Features, workloads
-from kingslayer.harness.run.evidence import evidence_of
+from kingslayer.harness.annotators.evidence import evidence_of
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import History
 from kingslayer.primitives import tasks

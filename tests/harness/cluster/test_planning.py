@@ -8,7 +8,7 @@ import pytest
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import Topology
 from kingslayer.harness.cluster.driving.takeover import Takeover
-from kingslayer.harness.cluster.planning import Asked, Holds, Measurements, plan
+from kingslayer.harness.cluster.planning.planner import Asked, Holds, Measurements, plan
 from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig

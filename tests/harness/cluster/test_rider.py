@@ -14,11 +14,11 @@ from kingslayer.harness.bugs.shrink.changes import smaller
 from kingslayer.harness.bugs.shrink.failure import read_failure, unshrunk
 from kingslayer.harness.bugs.sightings import sightings_of
 from kingslayer.harness.cluster import testbeds
-from kingslayer.harness.cluster.beside import configs_beside, with_scenario_options
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.driving import pace
 from kingslayer.harness.cluster.evidence import recovery
+from kingslayer.harness.cluster.planning.beside import configs_beside, with_scenario_options
 from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.history.causes import Cause

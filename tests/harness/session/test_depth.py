@@ -1,6 +1,6 @@
 """The pairs of conditions and the crash sites that the runs of a batch have covered."""
 
-from kingslayer.harness.cluster.driving.conditions import played_episodes
+from kingslayer.harness.cluster.planning.conditions import played_episodes
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.views.depth import depths
 from kingslayer.history.verdict import Summary

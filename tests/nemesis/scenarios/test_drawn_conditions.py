@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.bugs.shrink.cases import Case
 from kingslayer.harness.bugs.shrink.changes import smaller
-from kingslayer.harness.cluster.driving.conditions import PAIRWISE_EPISODES, with_drawn_conditions
+from kingslayer.harness.cluster.planning.conditions import PAIRWISE_EPISODES, with_drawn_conditions
 from kingslayer.nemesis.scenarios.conditions import (
     FAMILY_OF,
     NOT_IN_SERIES,

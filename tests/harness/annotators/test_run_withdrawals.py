@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.contract.freedoms import Freedoms
-from kingslayer.harness.run.withdrawals import check_entries, with_contract
+from kingslayer.harness.annotators.withdrawals import check_entries, with_contract
 from kingslayer.history.timeline import Timeline
 from kingslayer.history.verdict import Circumstances
 from tests.checkers.histories import history

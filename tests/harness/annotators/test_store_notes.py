@@ -2,7 +2,7 @@
 
 import pytest
 
-from kingslayer.harness.run.store_notes import with_store_notes
+from kingslayer.harness.annotators.store_notes import with_store_notes
 from kingslayer.history.verdict import Anomaly
 from tests.checkers.histories import NEMESIS, Did, history
 
