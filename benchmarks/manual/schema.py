@@ -18,6 +18,7 @@ from benchmarks.manual.texts import default_of, one_line, prose, summary, text_o
 from kingslayer import Features, JobQueue, Workers
 from kingslayer.addons.libraries import described as library
 from kingslayer.api.features import ENDS
+from kingslayer.api.optional_parts import facets_with_parts
 from kingslayer.api.own_faults import EFFECTS, SHAREABLE, TARGETS
 from kingslayer.clusters.systems.described import actions, keys, operations
 from kingslayer.clusters.systems.described.digests import DigestTable
@@ -29,7 +30,7 @@ from kingslayer.clusters.systems.described.requests import RequestTable
 from kingslayer.clusters.systems.described.status import StatusTable
 from kingslayer.clusters.systems.described.steps import CommandTable
 from kingslayer.clusters.systems.described.upgrades import UpgradeTable, VersionLocation
-from kingslayer.primitives.catalog import BUILT_IN, facets_with_parts, functions_of, has_sessions
+from kingslayer.primitives.catalog import BUILT_IN, functions_of, has_sessions
 
 Schema = dict[str, Any]
 

@@ -20,6 +20,7 @@ from kingslayer.api.errors import ContractError, Definite, unreadable
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S
 from kingslayer.api.facets import Claim
 from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, Features, facts_of
+from kingslayer.api.optional_parts import parts_of
 from kingslayer.clusters.systems.described.exchanges import excerpt
 from kingslayer.clusters.systems.described.features import PAGE
 from kingslayer.clusters.systems.described.methods import (
@@ -30,7 +31,7 @@ from kingslayer.clusters.systems.described.methods import (
 )
 from kingslayer.clusters.systems.shared.elections import changes_of_leader
 from kingslayer.primitives import roles
-from kingslayer.primitives.catalog import emulated_of, parts_of
+from kingslayer.primitives.catalog import emulated_of
 from kingslayer.primitives.lock import LOCK
 from kingslayer.primitives.operation import Role
 from kingslayer.primitives.tasks import TASKS

@@ -24,10 +24,11 @@ from kingslayer.api.features import (
     PORTABLE_GRANTS,
     Features,
 )
+from kingslayer.api.optional_parts import facets_with_parts, parts_of
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 from kingslayer.primitives import roles
-from kingslayer.primitives.catalog import BUILT_IN, facets_with_parts, functions_of, has_sessions, parts_of
+from kingslayer.primitives.catalog import BUILT_IN, functions_of, has_sessions
 from kingslayer.primitives.lock import LOCK, LOCK_FINAL_EXPIRY
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import resolve

@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, UsageError
+from kingslayer.api.optional_parts import parts_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.clusters.systems.described.first_calls import failed_calls
 from kingslayer.harness.bugs.cases import RegressionCase, check_script
@@ -24,7 +25,6 @@ from kingslayer.history.verdict import LATE
 from kingslayer.nemesis.schedule.write import table
 from kingslayer.options.config import RunConfig
 from kingslayer.options.settings_files import read_toml
-from kingslayer.primitives.catalog import parts_of
 from kingslayer.text.printable import one_line
 from kingslayer.workloads.scripts.script import script
 

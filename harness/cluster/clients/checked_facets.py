@@ -17,12 +17,13 @@ from kingslayer.api.errors import ContractError, ImpossibleValue, NotLeader, OpE
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import FULL, Features
 from kingslayer.api.nodes import Node, node_named
+from kingslayer.api.optional_parts import parts_of
 from kingslayer.api.plain_values import as_type, fits, plain
 from kingslayer.api.protocols import Client
 from kingslayer.clusters.systems.described.methods import methods_of
 from kingslayer.clusters.systems.described.receipts import Receipts
 from kingslayer.history.op import Call
-from kingslayer.primitives.catalog import BUILT_IN, functions_of, parts_of
+from kingslayer.primitives.catalog import BUILT_IN, functions_of
 from kingslayer.primitives.registry import OWN
 
 T = TypeVar("T")

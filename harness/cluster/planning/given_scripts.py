@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from kingslayer import workloads
 from kingslayer.api.errors import UsageError
 from kingslayer.api.features import Features
+from kingslayer.api.optional_parts import parts_of
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.scripts import Lines, ScriptMistake, as_option, faults_in, given_in
 from kingslayer.nemesis.schedule.script_faults import plan_script
 from kingslayer.options.config import RunConfig
-from kingslayer.primitives.catalog import parts_of
 from kingslayer.primitives.registry import OWN
 from kingslayer.workloads.scripts.given import check_operation, given_script
 from kingslayer.workloads.scripts.script import script

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from kingslayer.api.optional_parts import parts_of
 from kingslayer.primitives.operation import Operation, Role
 from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.promises.code import Code
@@ -53,9 +54,6 @@ class BuiltIn(Primitive):
         is_on_request: the suite and batches leave its workloads out, unless the user names them or nothing else fits.
         suggestion: what the results propose to a description that lacks it.
         optional_protocol: the class with the operations that `protocol` leaves out.
-        parts: what a service may lack, each with what it means.
-        default_promises: the keys that are checked unless `without` names them, each with what it means.
-        further_promises: the keys that are checked only if a service's `promises` names them.
         emulated: the operation that a description may leave out, because polling another one emulates it.
         grant_placeholders: those by which a described request names its grant.
         session_trial_ttl_s: the time to live of the hold with which a run finds out whether a disconnect ends holds.
@@ -80,9 +78,6 @@ class BuiltIn(Primitive):
         is_on_request: bool = False,
         suggestion: Addition | None = None,
         optional_protocol: type = object,
-        parts: Mapping[str, str] = {},
-        default_promises: Mapping[str, str] = {},
-        further_promises: Mapping[str, str] = {},
         emulated: str = "",
         grant_placeholders: Sequence[str] = (),
         session_trial_ttl_s: float | None = None,
@@ -101,9 +96,7 @@ class BuiltIn(Primitive):
         self.suggestion = suggestion
         self.traits = {Trait.RANKED, *traits}
         self.optional_protocol = optional_protocol
-        self.parts = parts
-        self.default_promises = default_promises
-        self.further_promises = further_promises
+        self.parts = parts_of(name)
         self.emulated = emulated
         self.grant_placeholders = grant_placeholders
         self.session_trial_ttl_s = session_trial_ttl_s

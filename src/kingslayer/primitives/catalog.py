@@ -32,16 +32,6 @@ def functions_of(facet: str) -> dict[str, FunctionType]:
     return {name: members[name] for name in primitive.operations}
 
 
-def parts_of(facet: str) -> Mapping[str, str]:
-    """Return the optional parts of a facet, each with what it means. Only a built-in primitive can have some."""
-    return BUILT_IN[facet].parts if facet in BUILT_IN else {}
-
-
-def facets_with_parts() -> list[str]:
-    """Return the facets for which a service can declare features."""
-    return [name for name, primitive in BUILT_IN.items() if primitive.parts]
-
-
 def emulated_of(facet: str) -> str:
     """Return the operation of a facet that polling can emulate; "" if there is none."""
     return BUILT_IN[facet].emulated if facet in BUILT_IN else ""

@@ -13,7 +13,7 @@ from kingslayer.promises.code import Code
 from kingslayer.promises.facts import (
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION, OF_GRANTS
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION
 from kingslayer.promises.row import Promise
 from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy
 
@@ -133,15 +133,6 @@ ELECTION: Final = BuiltIn(
     ),
     rank=8,
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.EXCLUSIVE],
-    parts={
-        "renew": "a renewal keeps the leadership for another time to live",
-        "resign": "nobody leads after resigning",
-        "leader": "observers are told the present leader",
-        "watch": "a watch shows the leaders in order",
-        "terms": "terms grow, and each has one leader",
-        "owner_check": "a successful resignation proves that the client still led",
-    },
-    further_promises=OF_GRANTS,
     emulated="watch",
     grant_placeholders=("leadership.term",),
     session_trial_ttl_s=2.0,

@@ -45,7 +45,6 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
     rules_out=Freedom.ENDS_LATE,
-    short_name="final_expiry",
 )
 
 LEASES: Final = BuiltIn(
@@ -70,9 +69,4 @@ LEASES: Final = BuiltIn(
     ),
     rank=7,
     traits=[Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS],
-    parts={
-        "revoke": "a revoked lease is gone",
-        "attach": "a key exists as long as its lease",
-    },
-    default_promises={"final_expiry": "an expired lease cannot be renewed"},
 )

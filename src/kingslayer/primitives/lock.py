@@ -16,7 +16,7 @@ from kingslayer.promises.facts import (
     QUESTION,
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION, OF_GRANTS
+from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION
 from kingslayer.promises.row import Condition, Promise
 from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy, RuleScope
 
@@ -94,7 +94,6 @@ LOCK_FINAL_EXPIRY: Final = Promise(
     evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
     broken_by=("late expiry",),
     rules_out=Freedom.ENDS_LATE,
-    short_name="final_expiry",
 )
 LOCK_TOKENS: Final = Promise(
     name="lock.tokens",
@@ -118,8 +117,6 @@ LOCK_WAITER: Final = Promise(
     is_discovered=True,
 )
 
-_FINAL_EXPIRY: Final = {"final_expiry": "an expired lock cannot be extended"}
-"""A System in Python promises this by default. A description must add it."""
 
 LOCK: Final = BuiltIn(
     "lock",
@@ -154,18 +151,6 @@ LOCK: Final = BuiltIn(
     ),
     rank=4,
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.EXCLUSIVE],
-    parts={
-        "try_acquire": "a request that never waits",
-        "extend": "an extension keeps the lock for another time to live",
-        "is_held": "a client can ask whether its grant is still valid",
-        "owner_check": "a successful release proves that the client still held the lock",
-    },
-    default_promises=_FINAL_EXPIRY,
-    further_promises={
-        **OF_GRANTS,
-        **_FINAL_EXPIRY,
-        "longer_renewals": "an extension lasts for the time that it asks for, even beyond the first one",
-    },
     emulated="acquire",
     grant_placeholders=("grant.id", "grant.token"),
     session_trial_ttl_s=3.0,

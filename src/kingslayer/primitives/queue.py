@@ -54,5 +54,4 @@ QUEUE: Final = BuiltIn(
     rank=6,
     is_on_request=True,
     traits=[Trait.HANDOUTS, Trait.DELIVERIES],
-    parts={"acknowledge": "a value that was not acknowledged is delivered again"},
 )

@@ -50,7 +50,6 @@ REGISTER: Final = BuiltIn(
     rank=1,
     traits=[Trait.CORE, Trait.VALUES],
     further_traits={"append": [Trait.VALUES]},
-    parts={"delete": "a deleted key stays deleted"},
     suggestion=Addition(
         "If the server stores values, the workload `register` looks for stale reads and lost writes.",
         '[client.register]\nread = { request = "GET /keys/{key}", result = "/value", no = 404 }\n'

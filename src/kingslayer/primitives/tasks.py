@@ -18,7 +18,7 @@ from kingslayer.promises.facts import (
     KNOWN_BACK_OFF,
     TTL,
 )
-from kingslayer.promises.holds import EXPIRES_SOON, OF_GRANTS
+from kingslayer.promises.holds import EXPIRES_SOON
 from kingslayer.promises.row import Condition, Promise
 from kingslayer.promises.rule import ALWAYS, BuiltInRule, JudgedBy, RuleScope
 
@@ -74,7 +74,6 @@ EXCLUSION: Final = Promise(
     evidence=Code("kingslayer.checkers.evidence.tasks:rivals_kept_out"),
     broken_by=("double claim",),
     rules_out=Freedom.ENDS_EARLY,
-    short_name="exclusion",
 )
 LASTS: Final = Promise(
     name="tasks.lasts",
@@ -94,7 +93,6 @@ FINAL_COMPLETION: Final = Promise(
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:claims_after_completion", needs=ALWAYS, rank=13),),
     evidence=Code("kingslayer.checkers.evidence.tasks:stays_completed"),
     broken_by=("claimed after its completion", "completion lost"),
-    short_name="final_completion",
 )
 NO_PHANTOMS: Final = Promise(
     name="tasks.no_phantoms",
@@ -133,7 +131,6 @@ OWNER_CHECK: Final = Promise(
     evidence=Code("kingslayer.checkers.evidence.tasks:denials_of_former_workers"),
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
     is_discovered=True,
-    short_name="owner_check",
 )
 FENCED_REPORTS: Final = Promise(
     name="tasks.fenced_reports",
@@ -143,7 +140,6 @@ FENCED_REPORTS: Final = Promise(
     rules=(_SPECIFICATION, _AS_OVERLAP),
     evidence=Code("kingslayer.checkers.evidence.tasks:reports_of_former_workers"),
     is_discovered=True,
-    short_name="fenced_reports",
 )
 NAMED_GRANTS: Final = Promise(
     name="tasks.named_grants",
@@ -359,40 +355,6 @@ TASKS: Final = BuiltIn(
     ),
     rank=5,
     traits=[Trait.CORE, Trait.SCRIPTED, Trait.EXPIRING, Trait.HANDOUTS, Trait.DELIVERIES],
-    parts={
-        "status": "a status agrees with the claims and the completion",
-        "results": "a status has the result of the completion",
-        "fail": "a failure does not reopen a completed task",
-        "heartbeat": "a heartbeat keeps the claim for another timeout",
-        "timeouts": "a claim lasts for its timeout, and then the task is handed out again",
-        "owner_check": "a worker is refused once another one has claimed its task",
-        "epochs": "each claim of a task has a greater epoch",
-        "server_ids": "the server chooses the ids of tasks",
-        "claim_by_name": "a worker can ask for one task",
-        "priorities": "the most urgent task is claimed first",
-        "capabilities": "a worker gets only tasks that it can do",
-        "excluded": "an excluded worker does not get the task",
-        "deadlines": "no task is claimed after its deadline",
-        "retries": "no task is retried more often than it allows",
-        "offer": "a worker can hand its task over",
-        "steal": "a worker can take a task over",
-    },
-    default_promises={
-        "exclusion": "no task is handed out while a claim on it is valid",
-        "final_completion": "a completed task is never handed out again",
-        "fenced_reports": "the report of a former worker changes nothing",
-    },
-    further_promises={
-        **OF_GRANTS,
-        "exact_retries": "a task gets retries_max + 1 claims, whether they fail or time out",
-        "unique_ids": "a task that is submitted twice exists once",
-        "lasting_ids": "a completed task does not run again if it is submitted again",
-        "reusable_ids": "the id of a completed task can be submitted again, and makes a new task",
-        "reusable_dead_ids": "so can the id of a task that has used up its attempts",
-        "single_end": "once a claim was completed or failed, further reports about it change nothing",
-        "lasting_status": "a status shows the latest epoch, and no task is ever forgotten",
-        "exhaustive_claims": "a claim finds nothing only if no task is available",
-    },
     grant_placeholders=("claim.token", "claim.epoch"),
     session_trial_ttl_s=1.0,
     suggestion=Addition(

@@ -12,9 +12,3 @@ HOLD_SPECIFICATION: Final = JudgedBy("kingslayer.checkers.locks.specification:Ho
 
 EXPIRES_SOON: Final = Condition(SHORT_TTL, "configure a time to live of a few seconds, and give it as ttl_s")
 FREED_AT_ONCE: Final = Condition(NO_DELAY, "use a time to live that is longer than lock_delay_s, or remove that key")
-
-OF_GRANTS: Final = {
-    "named_grants": "a request about a former grant is refused, even if the same client has a new one",
-    "portable_grants": "any client can send a request about a grant, and one about an ended grant changes nothing",
-}
-"""The further promises about requests that name a grant."""

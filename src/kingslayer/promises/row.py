@@ -45,7 +45,6 @@ class Promise:
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
         is_own: a user has added it.
         rules_out: a service has this freedom where it withdraws all its promises that rule the freedom out.
-        short_name: the word in a facet's `without` that means the same as `name`.
     """
 
     name: str
@@ -66,7 +65,6 @@ class Promise:
     is_discovered: bool = False
     is_own: bool = False
     rules_out: Freedom | None = None
-    short_name: str = ""
 
     def is_tested_by(self, workload: str) -> bool:
         """Return whether runs of a workload can test it."""
