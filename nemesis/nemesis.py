@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ClusterError, Definite, InternalError
+from kingslayer.api.injector import FaultCalls
 from kingslayer.api.nodes import BasicNode, Role
 from kingslayer.api.protocols import Cluster, Fault, NodeGroup
 from kingslayer.history.effects import Effect
@@ -25,6 +26,7 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
 from kingslayer.nemesis.groups import GROUP, AtStores
 from kingslayer.nemesis.measure import FaultLost, NothingToHit, log_sizes, states
+from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.nemesis.schedule.moments import SUCCESSOR, UNSEEN, WRITE, Moment, MomentWatcher
 from kingslayer.nemesis.schedule.overlap import conflict
 from kingslayer.nemesis.supervisor import Supervisor
@@ -170,6 +172,10 @@ class Nemesis:
 
     async def close(self) -> None:
         """Do nothing. The runner calls `heal_all` instead, so that it can report failed heals."""
+
+    def calls(self, schedule: Schedule) -> FaultCalls:
+        """Return the calls that follow a schedule by the clock."""
+        return FaultCalls(follow(schedule, self.is_settled), workers_needed(schedule))
 
     def active(self) -> list[Call]:
         """Return the calls that heal the active faults, the latest fault first."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis.internal.conjecture import providers
 
-from kingslayer.harness.run.judge import CRASH_LOG
+from kingslayer.harness.run.checking import CRASH_LOG
 
 LOCAL = "localhost,127.0.0.1,127.0.0.0/8"
 LOG = pytest.StashKey[Path]()

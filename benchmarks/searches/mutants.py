@@ -99,6 +99,8 @@ PARTS: Final = {
             "checkers/symptoms.py",
             "clusters/agent/firewall.py",
             "clusters/agent/processes.py",
+            "harness/run/checking.py",
+            "harness/run/decision.py",
             "harness/run/judge.py",
             "harness/run/problems.py",
             "harness/run/recorder.py",

@@ -11,7 +11,6 @@ from kingslayer.checkers.evidence import data
 from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
 from kingslayer.checkers.words import show
-from kingslayer.harness.run.signals.deadline import unlimited
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History
@@ -37,7 +36,7 @@ def evidence_of(
 ) -> dict[str, dict[str, Evidence]]:
     """Return the evidence for the promises with these names, by promise and fault family."""
     evidence: dict[str, dict[str, Evidence]] = {}
-    run = JudgedRun(history, unlimited(checkers), promised)
+    run = JudgedRun(history, checkers, promised)
     counts = tally(history, _pieces(run))
     for (promise, fault), count in counts.items():
         if promise.name in promised:

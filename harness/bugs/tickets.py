@@ -12,8 +12,8 @@ from pathlib import Path
 
 from kingslayer.api.errors import ClusterError, HistoryError
 from kingslayer.harness.bugs.sightings import BugSighting, sightings_in
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.run.runner import write_report
 from kingslayer.harness.run.store import KNOWN, REPORT, RunFolder
 from kingslayer.history.history import History
 from kingslayer.history.tickets import Ticket, Tickets

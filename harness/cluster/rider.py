@@ -37,6 +37,7 @@ from kingslayer.harness.cluster.driving.barrier import Stage
 from kingslayer.harness.cluster.planning.draft import Prepared
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.workload_subject import WorkloadSubject
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Job, Run, Started
 from kingslayer.harness.run.signals.interrupt import Interrupted, unless
@@ -156,7 +157,7 @@ class Host(ClusterSubject):
             try:
                 async with asyncio.TaskGroup() as group:
                     for rider in self.riders:
-                        group.create_task(Run(rider, Path(scratch), Quiet(), run.stop).record())
+                        group.create_task(Run(rider, Path(scratch), Quiet(), run.stop, report=None).record())
                     async with super().running(run) as started:
                         yield started
             except ExceptionGroup as failures:
@@ -183,9 +184,9 @@ async def run_together(
 
     cluster.separates_keys = True
     host = ClusterSubject(cluster, *first)
-    host_run = Run(host, store, observer, stop)
+    host_run = Run(host, store, observer, stop, report=write_report)
     host.riders = [Rider(cluster, other, host, host_run) for other in others]
-    runs = [host_run, *(Run(rider, store, observer, stop) for rider in host.riders)]
+    runs = [host_run, *(Run(rider, store, observer, stop, report=write_report) for rider in host.riders)]
     try:
         async with asyncio.TaskGroup() as group:
             recordings = [group.create_task(run.record()) for run in runs]

@@ -26,6 +26,7 @@ from kingslayer.harness.cluster.rider import run_together
 from kingslayer.harness.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.cluster.testbeds import Testbed, subject_of
 from kingslayer.harness.cluster.testbeds import run as run_alone
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.interrupt import (
@@ -192,7 +193,7 @@ class StandingCluster:
 
         async def execute(stop: Stop) -> Result:
             subject = subject_of(self._cluster, prepared)
-            self.last_result = await Run(subject, self._store, self._observer, stop).execute()
+            self.last_result = await Run(subject, self._store, self._observer, stop, report=write_report).execute()
             return self.last_result
 
         return self._with_machines(prepared, execute, erases=erases)
@@ -211,7 +212,8 @@ class StandingCluster:
         self.wait_stoppably(lambda: self._make_ready(prepared.config, self._parts_for(possible), stop), stop)
 
         subject = ExperimentSubject(self._cluster, prepared, test, possible)
-        return DirectedRun(Run(subject, self._store, self._observer, stop), subject, self, ending_of)
+        run = Run(subject, self._store, self._observer, stop, report=write_report)
+        return DirectedRun(run, subject, self, ending_of)
 
     def run_together(self, configs: Sequence[RunConfig]) -> list[Result | Exception]:
         """Run several workloads under the same faults, as rider.py describes, and leave the machines idle."""

@@ -56,6 +56,7 @@ from kingslayer.harness.cluster.registry import (
 from kingslayer.harness.cluster.rider import Host
 from kingslayer.harness.cluster.sandboxed.choice import sandbox_of
 from kingslayer.harness.cluster.subject import ClusterSubject
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Observer, Quiet, Result
 from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.signals.hooks import LIMITS_S, call, is_users
@@ -671,12 +672,13 @@ def run(
     with answers.recorded() as answered:
         testbed = Testbed.open(config, observer, is_local=False, needs_client=True)
     prepared = testbed.prepare(config, observer)
+    report = write_report if has_report else None
 
     async def execute(subject: Subject, stop: Stop) -> Result:
         if testbed.sandbox is None:
-            return await Run(subject, Path(store), observer, stop, has_report).execute()
+            return await Run(subject, Path(store), observer, stop, report=report).execute()
         job = _job(testbed, prepared, Path(store), answered)
-        return await SandboxedRun(subject, Path(store), observer, stop, has_report).execute_in(testbed.sandbox, job)
+        return await SandboxedRun(subject, Path(store), observer, stop, report=report).execute_in(testbed.sandbox, job)
 
     return testbed.perform(prepared, observer, execute)
 

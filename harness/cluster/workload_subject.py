@@ -17,6 +17,7 @@ from kingslayer import nemesis, workloads
 from kingslayer.api.capabilities import DrawsSettings, HasBuilds
 from kingslayer.api.facets import Facet
 from kingslayer.api.features import Features
+from kingslayer.api.injector import FaultCalls, Injector
 from kingslayer.api.protocols import Client
 from kingslayer.checkers.every_run.serving import node_bound_s, stuck_bound_s
 from kingslayer.clusters.systems.described.postgres import NAME as POSTGRES
@@ -53,7 +54,7 @@ from kingslayer.harness.cluster.planning.conditions import played_episodes
 from kingslayer.harness.cluster.planning.planner import Plan
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
-from kingslayer.harness.run.runner import FaultCalls, Job, Played, Run, Started, Subject
+from kingslayer.harness.run.runner import Job, Played, Run, Started, Subject
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.run.signals.interrupt import Interrupted, unless
 from kingslayer.harness.run.worker import Drive
@@ -65,6 +66,7 @@ from kingslayer.nemesis.scenarios import Scenario, scenario_in, scenario_of
 from kingslayer.nemesis.schedule.run_plan import impossible
 from kingslayer.options.config import Expected, Orchestrator, RunConfig, RunRecord, Schedule
 from kingslayer.primitives.registry import own_sentences
+from kingslayer.primitives.roles import EXCLUSIVE_TAKES
 from kingslayer.text.quoting import command_line
 from kingslayer.workloads import Workload
 from kingslayer.workloads.data.canaries import Canary
@@ -152,7 +154,7 @@ class WorkloadSubject(Subject):
             config = replace(config, rate=load.rate, op_timeout_s=load.timeout_s)
         return Played(config, self.faults.followed(schedule) if self.faults else schedule)
 
-    def fault_calls(self, faults: nemesis.Nemesis) -> FaultCalls:
+    def fault_calls(self, faults: Injector) -> FaultCalls:
         """Return the calls of the run's source of faults."""
         source = self.shared.source
         return FaultCalls(source.calls(faults.is_settled), source.workers)
@@ -335,6 +337,7 @@ class WorkloadSubject(Subject):
         In virtual time, the load does not adapt, and each client connects at its first operation.
         """
         setting = self.shared.setting
+        drive.routes.exclusive_takes = EXCLUSIVE_TAKES
         kept_plays = self._make_kept_plays(run, drive)
         self._pace = Pace(
             run,

@@ -12,9 +12,10 @@ import pytest
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, describe
 from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
+from kingslayer.harness.cluster.judging.checks_of_test import amended
 from kingslayer.harness.plugin.text import RunProperties, runs_of, with_verdict, without_runs
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.run.own_checks import amended, first_lines
+from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.text.printable import visible

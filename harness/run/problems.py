@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
@@ -22,10 +21,13 @@ def has_completed(end: Op | None) -> bool:
     return end is not None and end.type == "ok"
 
 
-def problems_of(history: History, end: Op | None, errors: Sequence[Problem | str]) -> list[Problem]:
+def problems_of(
+    history: History, end: Op | None, errors: Sequence[Problem | str], interference: Sequence[str]
+) -> list[Problem]:
     """Return the reasons why a run cannot be judged, without duplicates.
 
     `errors` are the caller's own reasons. They may repeat the failure that the event `end` records.
+    `interference` says which servers or machines something other than the harness has ended.
     """
     given = (error if isinstance(error, Problem) else Problem(Cause.ENVIRONMENT_FAILED, error) for error in errors)
     failures = {problem.message: problem for problem in (*_failure(end), *given)}.values()
@@ -33,8 +35,7 @@ def problems_of(history: History, end: Op | None, errors: Sequence[Problem | str
         (Cause.FAULT_UNVERIFIED, _traces_of_faults(history)),
         (Cause.NOT_RECOVERED, _unrecovered(history)),
         (Cause.CONTRACT_BROKEN, _without_status(history)),
-        # Something other than the harness has ended a server or a machine.
-        (Cause.ENVIRONMENT_FAILED, interference(history)),
+        (Cause.ENVIRONMENT_FAILED, interference),
         (Cause.FAULT_UNVERIFIED, unhealed_faults(history) if has_completed(end) else []),
     )
     return [

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kingslayer.checkers.words import seconds
 from kingslayer.harness.run.problems import has_completed, unhealed_faults
 from kingslayer.history.history import History
 from kingslayer.history.op import GROWTH, Op
 from kingslayer.history.stalls import stalls
 from kingslayer.history.unexpected import exceptions
+from kingslayer.text.time_format import TimeUnit
 
 
 def remarks_of(history: History, end: Op | None) -> list[str]:
@@ -46,7 +46,7 @@ def stall_remarks(history: History) -> list[str]:
         return []
     longest = max(recorded, key=lambda stall: stall.end_ns - stall.begin_ns)
     who = longest.node or "the harness"
-    length, begin = seconds(longest.end_ns - longest.begin_ns, longest.begin_ns)
+    length, begin = TimeUnit().texts(longest.end_ns - longest.begin_ns, longest.begin_ns)
 
     # Stalls that overlap the longest one are the same event, seen by other processes.
     others = sum(stall.end_ns < longest.begin_ns or stall.begin_ns > longest.end_ns for stall in recorded)

@@ -17,7 +17,6 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer.api.errors import Indefinite, NotLeader, OpError
 from kingslayer.history.op import UNANSWERED, Call, freeze
-from kingslayer.primitives import roles
 
 UNANSWERED_MAX: Final = 3
 """A client that is looking for the leader moves to another node after this many unanswered operations in a row."""
@@ -53,6 +52,7 @@ class Routes:
         fails_reads_early: the nodes that failed a plain read before the first fault, as a shard may for others' keys.
         done, done_early: by node, the operations that succeeded, and those that did before the first fault.
         erred_early: by node, the operations that got an error of unknown outcome before the first fault.
+        exclusive_takes: the operations that ask for a lock or a leadership.
         early_grants: in the order of their answers.
         longest_ttl_s: the longest time to live that a successful call has asked for.
         worked: the last successful call of each operation.
@@ -72,6 +72,7 @@ class Routes:
     done: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     done_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     erred_early: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    exclusive_takes: Collection[str] = ()
     early_grants: list[EarlyGrant] = field(default_factory=list)
     longest_ttl_s: float = 0.0
     worked: dict[str, Call] = field(default_factory=dict)
@@ -138,7 +139,7 @@ class Routes:
         is_before_last_phase = self.bound_ns is None
         if not self.is_disturbed and is_before_last_phase:
             self.done_early[node].add(call.f)
-            if call.f in roles.EXCLUSIVE_TAKES and len(self.early_grants) < EARLY_GRANTS_MAX:
+            if call.f in self.exclusive_takes and len(self.early_grants) < EARLY_GRANTS_MAX:
                 self.early_grants.append(EarlyGrant(node, str(call.key), call.f))
 
     def answered(self, node: str, call: Call) -> None:

@@ -17,16 +17,16 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, booting, describe, problem_of
+from kingslayer.api.injector import FaultCalls, Injector
 from kingslayer.api.protocols import Client
 from kingslayer.generator import Generator, nemesis, sequence, stagger, time_limit
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.commits import commit_of
-from kingslayer.harness.run.judge import Criteria, judge
 from kingslayer.harness.run.observer import PROGRESS_S, Observer, Progress, Result
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.signals import interrupt
@@ -37,17 +37,17 @@ from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.stalls import record_own_stalls
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.run.worker import Drive
+from kingslayer.history.causes import Problem
 from kingslayer.history.history import History, HistoryWarning
 from kingslayer.history.op import END, RUN, WORKERS
 from kingslayer.history.verdict import Summary
-from kingslayer.nemesis.nemesis import Nemesis
-from kingslayer.nemesis.schedule.follow import follow, workers_needed
 from kingslayer.options.config import Expected, RunConfig, RunRecord, Schedule
 from kingslayer.platforms.clock import now_ns
 from kingslayer.release import VERSION
 from kingslayer.text.quoting import command_line
 
 Job = Coroutine[Any, Any, None]
+ReportWriter = Callable[[RunFolder, History, Summary], Path]
 
 
 class Started(NamedTuple):
@@ -57,7 +57,7 @@ class Started(NamedTuple):
     """
 
     nodes: Mapping[str, str]
-    faults: Nemesis | None = None
+    faults: Injector | None = None
     versions: Mapping[str, str] = {}
     settings: Mapping[str, Any] = {}
     expected: Expected | None = None
@@ -72,11 +72,21 @@ class Played(NamedTuple):
     schedule: Schedule
 
 
-class FaultCalls(NamedTuple):
-    """The calls that inject and heal a run's faults, and how many of them may be under way at once."""
+class Judge(Protocol):
+    """Turns the history of a run into its summary. judge.Criteria is one, and explains the arguments."""
 
-    generator: Generator
-    workers: int
+    def judge(
+        self,
+        history: History,
+        *,
+        errors: Sequence[Problem],
+        interrupted: bool,
+        parse_s: float,
+        seed: int,
+        store: Path,
+        warn: Callable[[str], None],
+    ) -> Summary:
+        """Check the history, and decide on the verdict."""
 
 
 class Subject(ABC):
@@ -112,9 +122,9 @@ class Subject(ABC):
         """Return what the run records about itself. This is called once it has started, and again at its end."""
         return Played(self.config, self.schedule)
 
-    def fault_calls(self, faults: Nemesis) -> FaultCalls:
+    def fault_calls(self, faults: Injector) -> FaultCalls:
         """Return the calls of the nemesis. By default they follow the schedule by the clock."""
-        return FaultCalls(follow(self.schedule, faults.is_settled), workers_needed(self.schedule))
+        return faults.calls(self.schedule)
 
     async def prepare(self, run: Run) -> Sequence[Job]:
         """Record the initial state, and return the background jobs that run alongside the clients."""
@@ -136,7 +146,7 @@ class Subject(ABC):
         """Run the final operations after the last fault is healed. This is called even if the run was stopped early."""
 
     @abstractmethod
-    def criteria(self, record: RunRecord) -> Criteria:
+    def criteria(self, record: RunRecord) -> Judge:
         """Return the checkers and thresholds with which the run's history is judged."""
 
     def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
@@ -162,7 +172,7 @@ class Run:
         store: folder of all runs.
         observer: receives the progress.
         stop: ends the run early. Faults are still healed, and the history is checked and stored.
-        has_report: whether report.html is written.
+        report: writes report.html; None if the run gets none.
         clock_ns: the clock of the history.
     """
 
@@ -170,7 +180,7 @@ class Run:
     store: Path
     observer: Observer
     stop: Stop = field(default_factory=Stop)
-    has_report: bool = True
+    report: ReportWriter | None = field(kw_only=True)
     clock_ns: Callable[[], int] = now_ns
     _record: RunRecord = field(init=False, repr=False, compare=False)
 
@@ -355,7 +365,7 @@ class Run:
         with self.stop.on_error():
             await job
 
-    async def _report_progress(self, faults: Nemesis | None) -> None:
+    async def _report_progress(self, faults: Injector | None) -> None:
         """Keep telling the observer the clients' counts and new exceptions, and the active faults."""
         recorder = self.recorder
         limit_s = self._record.config.time_limit_s
@@ -384,16 +394,10 @@ class Run:
         try:
             with warnings.catch_warnings(action="ignore", category=HistoryWarning):  # `failure` says why it is cut off
                 history = self.folder.history()
-            summary = judge(
+            summary = criteria.judge(
                 history,
-                criteria.checkers(),
                 errors=() if failure is None else (problem_of(failure),),
-                remarks=criteria.remarks,
-                promises=criteria.promises,
-                own_promises=criteria.own_promises,
-                design=criteria.design,
                 interrupted=self.stop.is_set() and failure is None,
-                stats=criteria.stats,
                 parse_s=time.perf_counter() - start,
                 seed=record.config.seed,
                 store=self.folder.path,
@@ -413,21 +417,21 @@ class Run:
         if failure is None:  # nothing that fails from now on hides this verdict
             self.stop.exit_code = result.summary.exit_code
             self.observer.verdict(result)
-        stored = _store(result, self.observer, has_report=self.has_report)
+        stored = _store(result, self.observer, self.report)
         if failure is not None:
-            if stored and self.has_report:
+            if stored and self.report:
                 self.observer.warn(f"the run failed; {self.folder.path / files.REPORT} shows what happened until then")
             raise failure
 
 
-def _store(result: Result, observer: Observer, *, has_report: bool) -> bool:
+def _store(result: Result, observer: Observer, report: ReportWriter | None) -> bool:
     """Write verdict.json and the HTML report, and return whether that succeeded. Ctrl-C aborts the report."""
     path = result.folder.path
     try:
         result.folder.write_json(files.VERDICT, result.summary)
-        if has_report:
+        if report:
             with interruptible():
-                write_report(result.folder, result.history, result.summary)
+                report(result.folder, result.history, result.summary)
     except KeyboardInterrupt:
         command = command_line(["kingslayer", "report", path])
         observer.warn(f"stopped before the report was written; write it with `{command}`")
@@ -436,12 +440,3 @@ def _store(result: Result, observer: Observer, *, has_report: bool) -> bool:
     else:
         return True
     return False
-
-
-def write_report(folder: RunFolder, history: History, summary: Summary) -> Path:
-    """Write the HTML report of a run, and return its path."""
-    from kingslayer.reports.html import render  # jinja2 is heavy
-
-    return folder.write(
-        files.REPORT, render(folder.record(), history, summary, folder.logs(), tickets=folder.tickets())
-    )

@@ -39,7 +39,7 @@ def run(config: RunConfig, folder: Path) -> tuple[Summary, History]:
         cluster = Cluster(session.backend, session.system, config.node_names())
         await cluster.up(session.paths)
         subject = ClusterSubject(cluster, session.fill(config), workload, plan_run(config))
-        whole = Run(subject, folder, told, clock_ns=virtual_time.now_ns)
+        whole = Run(subject, folder, told, report=None, clock_ns=virtual_time.now_ns)
         await whole.record()
         (whole.folder.path / HISTORY).replace(path)
         await cluster.down()

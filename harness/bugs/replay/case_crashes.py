@@ -16,7 +16,7 @@ from kingslayer.checkers.excuses import excuse_for
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.sightings import sightings_in
-from kingslayer.harness.run.runner import write_report
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.store import REPORT, VERDICT, RunFolder
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history import checks

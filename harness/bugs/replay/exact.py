@@ -17,6 +17,7 @@ from kingslayer.api.errors import HarnessError, HistoryError, InternalError, Usa
 from kingslayer.clusters.packages.binaries import sha256
 from kingslayer.harness.cluster.judging.criteria import criteria
 from kingslayer.harness.cluster.sandboxed import frozen
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run import stored_paths
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
@@ -160,7 +161,7 @@ def replay(stored: StoredExactRun, store: Path, observer: Observer, until_s: flo
 
     sandbox = _Again(msgspec.structs.replace(stored.inputs, qemu=qemu), until_s)
     sandbox.enter()
-    run = SandboxedRun(_Judged(stored.record), store, observer, Stop())
+    run = SandboxedRun(_Judged(stored.record), store, observer, Stop(), report=write_report)
 
     async def execute() -> Result:
         with interrupt.stopped_by_signals(run.stop, observer.warn, math.inf):

@@ -60,7 +60,7 @@ def serve(job: SandboxJob, backend: Backend, send: Callable[[bytes], None], want
     logging.getLogger("kingslayer").addHandler(sender)
 
     async def record(subject: Subject, stop: Stop) -> None:
-        run = Run(subject, store, sender, stop)
+        run = Run(subject, store, sender, stop, report=None)
         await run.record()
         sender.files()
         sender.tell(Recorded(stop.is_set(), None if stop.error is None else SandboxFailure.of(stop.error)))

@@ -45,7 +45,7 @@ def _run(testbed: Testbed, config: RunConfig) -> Summary:
     with TemporaryDirectory(prefix="kingslayer-try-") as store:
 
         async def execute(subject: Subject, stop: Stop) -> Result:
-            return await Run(subject, Path(store), quiet, stop, has_report=False).execute()
+            return await Run(subject, Path(store), quiet, stop, report=None).execute()
 
         summary = testbed.perform(testbed.prepare(config, quiet), quiet, execute).summary
     if summary.interrupted:

@@ -13,7 +13,6 @@ from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.systems.memory import BUGS, Memory
 from kingslayer.harness.cluster.testbeds import Testbed, check_facets, check_options, run
-from kingslayer.harness.run import runner
 from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import left_out
@@ -171,7 +170,7 @@ def test_a_verdict_does_not_wait_for_its_report(
     def write(*_: object) -> None:
         raise raised
 
-    monkeypatch.setattr(runner, "write_report", write)
+    monkeypatch.setattr("kingslayer.harness.cluster.testbeds.write_report", write)
     observer = Silent()
     result = run(config(time_limit_s=0.5), tmp_path, observer)
     assert result.summary.verdict == "valid"

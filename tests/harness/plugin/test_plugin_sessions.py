@@ -286,10 +286,10 @@ def test_a_signal_after_the_verdict_stops_the_session(pytester, name, backend):
     """The run keeps its verdict, and the next test does not start."""
     pytester.makepyfile(f"""
         import signal
-        from kingslayer.harness.run import runner
+        from kingslayer.reports import html
 
         def test_run(run_workload, monkeypatch):
-            monkeypatch.setattr(runner, "write_report", lambda *_: signal.raise_signal(signal.{name}))
+            monkeypatch.setattr(html, "render", lambda *_, **__: signal.raise_signal(signal.{name}))
             run_workload(time_limit=0.5, **{backend})
 
         def test_next(): ...

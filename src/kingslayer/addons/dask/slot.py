@@ -20,7 +20,7 @@ from kingslayer.addons.dask.archive import below
 from kingslayer.api.errors import HarnessError, HistoryError
 from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.cluster.evidence.certainty import KNOWN_BUGS
-from kingslayer.harness.run.runner import write_report
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.store import RUN, VERDICT, RunFolder
 from kingslayer.harness.session.builds import fingerprints
 from kingslayer.harness.session.builds.fingerprints import Fingerprint

@@ -30,6 +30,7 @@ from kingslayer.clusters.systems.described.description import default_name
 from kingslayer.clusters.systems.described.keys import Words
 from kingslayer.clusters.systems.described.steps import require_program
 from kingslayer.clusters.systems.described.tables import NAME, require_keys, shape, table
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Observer, Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals import interrupt
@@ -176,7 +177,7 @@ class Described(DescribedRun):
         Raises:
             HarnessError: the program cannot be built or started, breaks its protocol, or the run fails.
         """
-        return Run(*self.prepare(store, observer), observer).complete(BLOCKED_S)
+        return Run(*self.prepare(store, observer), observer, report=write_report).complete(BLOCKED_S)
 
     def prepare(self, store: Path, observer: Observer) -> tuple[Library | QueueSubject, Path]:
         """Build the program, and return the subject of a run with its store.

@@ -13,7 +13,7 @@ import msgspec
 
 from kingslayer.addons.libraries.shared.kind import python_arguments
 from kingslayer.addons.libraries.shared.variation import SEED, STORE, VARIATION, Variation
-from kingslayer.harness.run.runner import write_report
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.store import REPORT, VERDICT, RunFolder
 from kingslayer.harness.session.outcome import Outcome, files_of
 from kingslayer.harness.session.pool.children import ending_with_us

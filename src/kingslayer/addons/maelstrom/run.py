@@ -30,6 +30,7 @@ from kingslayer.addons.maelstrom.workloads import WORKLOADS, checkers_for
 from kingslayer.api.errors import ClusterError, ContractError, OpError
 from kingslayer.generator import Generator, clients, sleep, time_limit
 from kingslayer.generator.base import fork
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run import store as files
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.observer import Observer, Result
@@ -73,7 +74,7 @@ def run(options: Options, store: Path, observer: Observer) -> MaelstromResult:
     find_program(options.bin)  # report a wrong path before anything is stored
 
     try:
-        result = Run(_Programs(options), store, observer).complete(blocked_s=math.inf)
+        result = Run(_Programs(options), store, observer, report=write_report).complete(blocked_s=math.inf)
         figures = result.summary.statistics
         assert isinstance(figures, Statistics)
         store_results(result, figures, store)

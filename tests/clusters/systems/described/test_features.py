@@ -10,9 +10,9 @@ import pytest
 from kingslayer import Features, RunConfig, SystemInfo
 from kingslayer.api.errors import ContractError, UsageError
 from kingslayer.api.features import facts_of
+from kingslayer.api.optional_parts import OPTIONAL_PARTS
 from kingslayer.clusters.systems.described.system import system_class
 from kingslayer.harness.cluster.driving.features import features_of
-from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.workloads.data.queue import QueueWorkload
 from tests.clusters.systems.described.described import described
@@ -53,8 +53,8 @@ def test_the_samples_of_the_manual_have_their_parts(tmp_path):
     ]  # fmt: skip
     assert all(
         f"`{name}`" in PAGE
-        for primitive in BUILT_IN.values()
-        for name in (*primitive.parts, *primitive.default_promises, *primitive.further_promises)
+        for optional in OPTIONAL_PARTS.values()
+        for name in (*optional.parts, *optional.default_promises, *optional.further_promises)
     )
 
 

@@ -15,9 +15,10 @@ from kingslayer.addons.libraries.shared.progress import ProgressLines
 from kingslayer.addons.libraries.shared.variation import SEED
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, UsageError
 from kingslayer.checkers.leases.unsafe_writes import UNSAFE
+from kingslayer.harness.reporting import write_report
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.remarks import exception_remarks, missed_remarks, stall_remarks
-from kingslayer.harness.run.runner import Run, Subject, write_report
+from kingslayer.harness.run.runner import Run, Subject
 from kingslayer.harness.run.signals.interrupt import Interrupted, require_plain_caller
 from kingslayer.harness.run.signals.watchdog import BLOCKED_S, Watchdog
 from kingslayer.history.verdict import Summary
@@ -116,7 +117,7 @@ def complete(prepare: Callable[[], tuple[Subject, Path]], depth: int) -> Summary
     stops_before = Watchdog.stops_by_signal
     try:
         subject, store = prepare()
-        run = Run(subject, store, ProgressLines(subject.name()), has_report=False)
+        run = Run(subject, store, ProgressLines(subject.name()), report=None)
         summary = required_valid(run.complete(BLOCKED_S), depth + 3)
     except Interrupted:
         raise KeyboardInterrupt from None
