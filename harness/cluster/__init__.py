@@ -2,7 +2,8 @@
 
 The modules here configure a run and start its cluster. subject.py lists the steps of the run, and uses these folders:
 
-    driving/    the load, the moments and targets of faults, and scenarios
+    planning/   the way from a request to a plan
+    driving/    the load, and the moments and targets of faults
     clients/    type checks, adapters and processes for a system's clients
     evidence/   what the nodes did, recorded in the history and in the run's folder
     judging/    the choice of checkers, and the signs of bugs in logs

@@ -11,9 +11,16 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer import workloads
+from kingslayer.api.system_info import info_of
 from kingslayer.clusters.backends.choice import backend_on
-from kingslayer.harness.cluster.driving.scenario import suited
-from kingslayer.harness.cluster.registry import find_faults, find_workload, node_count, nodes_min, split_system
+from kingslayer.harness.cluster.registry import (
+    find_faults,
+    find_system,
+    find_workload,
+    node_count,
+    nodes_min,
+    split_system,
+)
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, Scenario, scenario_in, shipped
 from kingslayer.nemesis.schedule.language import SUFFIX
@@ -134,3 +141,17 @@ def in_turn_s(config: RunConfig) -> float:
     # A family may prefer a short interval. The run uses the longest interval that its families prefer.
     preferred_s = [FAMILIES[name].interval_s if name in FAMILIES else math.inf for name in config.nemesis]
     return min(workloads.interval_s(config.workload), max(preferred_s, default=math.inf), evenly_spaced_s)
+
+
+def suited(config: RunConfig) -> RunConfig:
+    """Add the system's `small` options, such as a low snapshot threshold, if the run's scenario needs them.
+
+    Options that the user has set take precedence. A stored schedule comes with the options that its bug needs.
+    """
+    scenario = scenario_in(config.nemesis)
+    return with_small(config) if scenario and scenario.facts.small and not config.schedule else config
+
+
+def with_small(config: RunConfig) -> RunConfig:
+    """Add a value for each of the system's `small` options that the run lacks, drawn from its seed."""
+    return replace(config, options=info_of(find_system(config.system)).drawn_small(config.seed) | config.options)

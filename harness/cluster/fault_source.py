@@ -12,7 +12,9 @@ from kingslayer.generator import Generator
 from kingslayer.harness.cluster.driving.aim import Aim
 from kingslayer.harness.cluster.driving.pace import Pace
 from kingslayer.harness.cluster.driving.spent_growth import SpentGrowth
-from kingslayer.harness.cluster.planning.planner import END_MARGIN_S, Measurements, Plan
+from kingslayer.harness.cluster.planning.measurements import Measurements
+from kingslayer.harness.cluster.planning.plan import Plan
+from kingslayer.harness.cluster.planning.planner import END_MARGIN_S
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.nemesis import MomentWatcher
@@ -81,7 +83,9 @@ class PlannedFaults:
         self.gates = Gates.of(plan.schedule, plan.config.time_limit_s)
         self._setting = setting
         self._plan = plan
-        self._spent_growth = SpentGrowth(setting.growth, run.observer.warn) if setting.growth else None
+        self._spent_growth = (
+            SpentGrowth(setting.growth, plan.growth_episodes, run.observer.warn) if setting.growth else None
+        )
         self._limits_s: dict[int, float | None] = {}
         self._played = plan.schedule, plan.config.time_limit_s
 
@@ -123,7 +127,7 @@ class PlannedFaults:
         if if_aimed and if_aimed.faults == len(past_steps) and not self._setting.aim.has_taken_turns:
             return if_aimed.time_limit_s
 
-        if self._spent_growth and self._spent_growth.ends_run(plan.config, plan.schedule.steps, len(past_steps)):
+        if self._spent_growth and self._spent_growth.ends_run(plan.schedule.steps, len(past_steps)):
             return after_last_heal_s
         return None
 

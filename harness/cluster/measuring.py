@@ -19,15 +19,16 @@ from kingslayer.harness.cluster.driving.capacity import CapacityProbe
 from kingslayer.harness.cluster.driving.failover import measure_failover
 from kingslayer.harness.cluster.driving.takeover import Takeover
 from kingslayer.harness.cluster.evidence import logs, node_checks, recovery
-from kingslayer.harness.cluster.planning.planner import Asked, Holds, Measurements
+from kingslayer.harness.cluster.planning.measurements import Holds, Measurements, Setup, Survey
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.run.signals.interrupt import unless
 from kingslayer.harness.run.store import NODES
 from kingslayer.history.effects import GROW, Effect
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, scenario_of
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.scenarios.over_store import Round
+from kingslayer.options.config import RunConfig
 from kingslayer.reports.words import amount
 from kingslayer.workloads import Workload
 from kingslayer.workloads.growth import Growth
@@ -57,14 +58,22 @@ class Measuring:
     aim: Aim
 
     def __init__(
-        self, run: Run, cluster: Cluster, asked: Asked, facets: Sequence[str], families: Collection[str]
+        self,
+        run: Run,
+        cluster: Cluster,
+        config: RunConfig,
+        setup: Setup,
+        survey: Survey,
+        facets: Sequence[str],
+        families: Collection[str],
     ) -> None:
         self._run = run
         self._cluster = cluster
-        self._asked = asked
+        self._config = config
+        self._setup = setup
+        self._survey = survey
         self._facets = facets
         self._families = families
-        self._scenario = scenario_of(asked.config)
         self._boot_s = 0.0
 
     async def boot(self) -> None:
@@ -76,7 +85,7 @@ class Measuring:
     async def probe_capacity(self, make_scratch: Callable[[], ScratchWorkload], workload: Workload) -> Growth | None:
         """If the state is to grow, find the server's limits. Return None if it is not to grow, or cannot."""
         run = self._run
-        steps = [step for step in self._asked.draft.steps if step.kind == GROW]
+        steps = [step for step in self._setup.drafted.steps if step.kind == GROW]
         bulk = traits_of(workload).bulk
         if not steps or bulk is None:
             return None
@@ -86,7 +95,7 @@ class Measuring:
         capacity = await unless(run.stop, probe.capacity(steps))
         run.observer.phase(str(capacity or "the server takes no large keys or values, so its state cannot grow"))
         await self._boot_anew()
-        return Growth(bulk, capacity, self._asked.config.seed) if capacity else None
+        return Growth(bulk, capacity, self._config.seed) if capacity else None
 
     async def measure(self, holds: Holds) -> Measurements:
         """Find the leader, and measure how long its replacement takes if the run's faults depend on that."""
@@ -102,6 +111,7 @@ class Measuring:
 
         work_period_s = getattr(self._cluster.system, "work_period_s", 1.0)
         return Measurements(
+            setup=self._setup,
             boot_s=self._boot_s,
             failover_s=failover_s,
             takeover=found_takeover,
@@ -113,9 +123,9 @@ class Measuring:
 
     async def _find_leader(self) -> None:
         # Faults that repeat in episodes name nodes by role. Other faults use a guess only if the user gave patterns.
-        has_episodes = any(step.episode for step in self._asked.draft.steps)
+        has_episodes = any(step.episode for step in self._setup.drafted.steps)
         wants_leader = has_episodes or bool(self._families and self._cluster.info.leader_lines)
-        self.aim = Aim(self._run, self._cluster, self._scenario, wants_leader=wants_leader)
+        self.aim = Aim(self._run, self._cluster, self._survey.aimed_scenario, wants_leader=wants_leader)
         await self.aim.look()
 
     async def _find_takeover(self) -> Takeover:
@@ -123,19 +133,19 @@ class Measuring:
         run = self._run
         cluster = self._cluster
         found = Takeover(cluster.info.failover_s)
-        awaits_takeover = any(step.successor and step.kind == "kill" for step in self._asked.draft.steps)
-        if len(cluster.names) == 1 or not (self._scenario or awaits_takeover):
+        awaits_takeover = any(step.successor and step.kind == "kill" for step in self._setup.drafted.steps)
+        if len(cluster.names) == 1 or not (self._survey.takeover or awaits_takeover):
             return found
 
         async def measure() -> Takeover:
             run.observer.phase("measuring how long a takeover takes")
-            measured = await takeover.measure(cluster, self.aim.guess, run.folder.path, self._asked.omitted)
+            measured = await takeover.measure(cluster, self.aim.guess, run.folder.path, self._setup.omitted)
             if sentence := measured.sentence(cluster.info.lease):
                 run.observer.phase(sentence)
             return measured
 
         if not found.seconds:
-            found = await unless(run.stop, takeover.once_in_session(self._asked.config, cluster, measure))
+            found = await unless(run.stop, takeover.once_in_session(self._config, cluster, measure))
         if found.waited_in_vain_s:
             await logs.fetch_logs(cluster, run.folder, None, run.observer.warn)
             run.observer.warn(f"the logs of the nodes are in {run.folder.path / NODES}")
@@ -152,17 +162,15 @@ class Measuring:
 
     async def _measure_round(self, work_period_s: float) -> Round | None:
         """Return the leader's round of queries if the run tests the fencing of nodes without clients."""
-        config = self._asked.config
-        holds_queries = self._scenario and self._scenario.facts.plays and "query-pause" in self._families
-        if not (holds_queries and self._cluster.info.fencing and config.workload == LEADERSHIP) or config.schedule:
+        holds_queries = self._survey.work_round and "query-pause" in self._families
+        if not (holds_queries and self._cluster.info.fencing):
             return None
         leader = await self._cluster.leader()
         return await unless(self._run.stop, rounds.measure(self._cluster, leader, work_period_s)) if leader else None
 
     async def _measure_failover(self) -> float | None:
         """Return the result of `measure_failover` if the run has a scenario that counts in failovers."""
-        scenario = self._scenario
-        if scenario is None or scenario.facts.plays or scenario.facts.services:
+        if not self._survey.failover:
             return None
 
         failover_s = await unless(self._run.stop, measure_failover(self._cluster, self.aim.guess))
@@ -177,7 +185,7 @@ class Measuring:
         Many electors exit when they find that they have lost the leadership. The history could not explain that exit.
         """
         cluster = self._cluster
-        config = self._asked.config
+        config = self._config
         was_paused = len(cluster.names) >= NODES_FOR_FAILOVER
         may_exit = config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
         return was_paused and bool(may_exit) and not recovery.is_virtual(config)
@@ -186,7 +194,7 @@ class Measuring:
         """Boot the system without data. The suite's first run first tries the operations that later tests will need."""
         run = self._run
         cluster = self._cluster
-        config = self._asked.config
+        config = self._config
         folder = run.folder
         warn = run.observer.warn
         run.observer.phase(f"booting {config.system} {config.version} on {amount(config.nodes, 'node')}")

@@ -34,7 +34,7 @@ from kingslayer.generator import Generator, clients
 from kingslayer.harness.cluster.boot_crashes import CrashedAtBoot
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.barrier import Stage
-from kingslayer.harness.cluster.planning.draft import Prepared
+from kingslayer.harness.cluster.planning.draft import Draft
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.workload_subject import WorkloadSubject
 from kingslayer.harness.reporting import write_report
@@ -58,8 +58,8 @@ class Rider(WorkloadSubject):
 
     injects_faults = False
 
-    def __init__(self, cluster: Cluster, prepared: Prepared, host: ClusterSubject, host_run: Run) -> None:
-        super().__init__(cluster, *prepared, host.barrier)
+    def __init__(self, cluster: Cluster, draft: Draft, host: ClusterSubject, host_run: Run) -> None:
+        super().__init__(cluster, draft, host.barrier)
         self._host = host
         self._host_run = host_run
 
@@ -144,8 +144,8 @@ class Rider(WorkloadSubject):
 class Host(ClusterSubject):
     """A run with the workloads of its option `beside`. They only add load, so their histories are not kept."""
 
-    def __init__(self, cluster: Cluster, prepared: Prepared, others: Sequence[Prepared]) -> None:
-        super().__init__(cluster, *prepared)
+    def __init__(self, cluster: Cluster, draft: Draft, others: Sequence[Draft]) -> None:
+        super().__init__(cluster, draft)
         self._others = others
         cluster.separates_keys = True
 
@@ -164,13 +164,8 @@ class Host(ClusterSubject):
                 raise failures.exceptions[0] from None
 
 
-def _beside_others(run: Prepared, group: Sequence[Prepared]) -> Prepared:
-    others = tuple(other.config.workload for other in group if other is not run)
-    return run._replace(config=replace(run.config, beside=others))
-
-
 async def run_together(
-    cluster: Cluster, prepared: Sequence[Prepared], store: Path, observer: Observer, stop: Stop
+    cluster: Cluster, drafts: Sequence[Draft], store: Path, observer: Observer, stop: Stop
 ) -> list[Result | Exception]:
     """Execute runs on one cluster. Return the result of each, or the failure that ended it before any anomaly.
 
@@ -178,12 +173,12 @@ async def run_together(
         UsageError: the runs have planned different faults.
         Exception: the cluster does not start.
     """
-    first, *others = (_beside_others(run, prepared) for run in prepared)
+    first, *others = (draft.among(drafts) for draft in drafts)
     if any(other.schedule != first.schedule for other in others):
         raise UsageError("runs with different faults cannot share a cluster")
 
     cluster.separates_keys = True
-    host = ClusterSubject(cluster, *first)
+    host = ClusterSubject(cluster, first)
     host_run = Run(host, store, observer, stop, report=write_report)
     host.riders = [Rider(cluster, other, host, host_run) for other in others]
     runs = [host_run, *(Run(rider, store, observer, stop, report=write_report) for rider in host.riders)]

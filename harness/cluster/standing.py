@@ -20,7 +20,7 @@ from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.cluster.open_files import allow_open_files
-from kingslayer.harness.cluster.planning.draft import Prepared
+from kingslayer.harness.cluster.planning.draft import Draft
 from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.cluster.rider import run_together
 from kingslayer.harness.cluster.sandboxed.choice import sandbox_of
@@ -189,18 +189,18 @@ class StandingCluster:
         self.last_result = None
         if sandbox_of(self._session.fill(config), self.system):  # it has machines of its own
             return run_alone(config, self._store, self._observer)
-        prepared = self._session.prepare(config, self._observer)
+        draft = self._session.prepare(config, self._observer)
 
         async def execute(stop: Stop) -> Result:
-            subject = subject_of(self._cluster, prepared)
+            subject = subject_of(self._cluster, draft)
             self.last_result = await Run(subject, self._store, self._observer, stop, report=write_report).execute()
             return self.last_result
 
-        return self._with_machines(prepared, execute, erases=erases)
+        return self._with_machines(draft, execute, erases=erases)
 
     def direct(self, config: RunConfig, test: str, ending_of: Callable[[BaseException], Ending]) -> DirectedRun:
         """Equip the machines for every possible fault, and return a run that a test is to direct."""
-        prepared = self._session.prepare(config, self._observer)
+        draft = self._session.prepare(config, self._observer).as_experiment()
         unsupported = impossible(config, self.backend, self._session.system)
         possible = [
             name
@@ -209,29 +209,29 @@ class StandingCluster:
         ]
         stop = Stop()
         self._give_up_servers()
-        self.wait_stoppably(lambda: self._make_ready(prepared.config, self._parts_for(possible), stop), stop)
+        self.wait_stoppably(lambda: self._make_ready(draft.config, self._parts_for(possible), stop), stop)
 
-        subject = ExperimentSubject(self._cluster, prepared, test, possible)
+        subject = ExperimentSubject(self._cluster, draft, test, possible)
         run = Run(subject, self._store, self._observer, stop, report=write_report)
         return DirectedRun(run, subject, self, ending_of)
 
     def run_together(self, configs: Sequence[RunConfig]) -> list[Result | Exception]:
         """Run several workloads under the same faults, as rider.py describes, and leave the machines idle."""
-        prepared = [self._session.prepare(config, self._observer) for config in configs]
+        drafts = [self._session.prepare(config, self._observer) for config in configs]
         return self._with_machines(
-            prepared[0],
-            lambda stop: run_together(self._cluster, prepared, self._store, self._observer, stop),
+            drafts[0],
+            lambda stop: run_together(self._cluster, drafts, self._store, self._observer, stop),
             erases=True,
         )
 
-    def _with_machines(self, prepared: Prepared, work: Callable[[Stop], Awaitable[T]], *, erases: bool) -> T:
+    def _with_machines(self, draft: Draft, work: Callable[[Stop], Awaitable[T]], *, erases: bool) -> T:
         """Equip the machines for a run, and do the work. A signal or a test's timeout sets its Stop."""
         stop = Stop()
-        parts = self._parts_for(families_of(prepared.schedule))
+        parts = self._parts_for(families_of(draft.schedule))
         self._give_up_servers()
 
         async def equip_and_run() -> T:
-            await self._make_ready(prepared.config, parts, stop)
+            await self._make_ready(draft.config, parts, stop)
             result = await work(stop)
             if erases and not stop.is_set():
                 await asyncio.gather(*(node.wipe() for node in self._cluster.machines.values()), return_exceptions=True)

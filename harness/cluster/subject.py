@@ -41,7 +41,9 @@ from kingslayer.harness.cluster.evidence.replicas.watch import ReplicaWatch
 from kingslayer.harness.cluster.fault_source import FaultSource, PlannedFaults, Setting
 from kingslayer.harness.cluster.judging.alarms import Alarms
 from kingslayer.harness.cluster.measuring import Measuring, ScratchWorkload
-from kingslayer.harness.cluster.planning.planner import Asked, Holds, Measurements, plan
+from kingslayer.harness.cluster.planning.draft import Draft
+from kingslayer.harness.cluster.planning.measurements import Holds, Measurements, Setup
+from kingslayer.harness.cluster.planning.planner import plan, survey
 from kingslayer.harness.cluster.workload_subject import FinalOperations, Shared, WorkloadSubject
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import Job, Run, Started
@@ -51,8 +53,6 @@ from kingslayer.harness.run.worker import Drive
 from kingslayer.history.op import DOUBT, RUN, STATUS
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of
-from kingslayer.options.config import RunConfig, Schedule
-from kingslayer.workloads import Workload
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.between_strikes import take_fresh_hold
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS
@@ -72,7 +72,6 @@ class ClusterSubject(WorkloadSubject):
 
     Args:
         cluster: a cluster whose machines are already running.
-        config, workload, schedule: the result of Session.prepare.
         make_source: returns the source of the faults, once the run is planned.
 
     Attributes:
@@ -85,16 +84,14 @@ class ClusterSubject(WorkloadSubject):
     def __init__(
         self,
         cluster: Cluster,
-        config: RunConfig,
-        workload: Workload,
-        schedule: Schedule,
+        draft: Draft,
         make_source: Callable[[Run, Setting], FaultSource] = PlannedFaults,
     ) -> None:
-        super().__init__(cluster, config, workload, schedule, Barrier())
+        super().__init__(cluster, draft, Barrier())
         self.riders: list[WorkloadSubject] = []
         self.late_nodes: list[str] | None = None
         self.is_inspected = False
-        self.possible_families: Collection[str] = families_of(schedule)
+        self.possible_families: Collection[str] = families_of(draft.schedule)
         self._make_source = make_source
         self._have_clients_stopped = False
         self._replicas: ReplicaWatch | None = None
@@ -135,22 +132,22 @@ class ClusterSubject(WorkloadSubject):
     async def _measure_and_plan(self, run: Run) -> Setting:
         """Boot and measure the cluster, make the plan, and check that the servers allow its faults."""
         cluster = self._cluster
-        asked = Asked(
-            config=self.config,
-            draft=self.schedule,
+        request = self._draft.request
+        setup = Setup(
             info=cluster.info,
+            drafted=self.schedule,
             omitted=self._omitted_faults(),
             promises_failover=promises_failover(cluster.system),
         )
         facets = [facet for subject in (self, *self.riders) for facet in subject.workload.facets]
-        measuring = Measuring(run, cluster, asked, facets, self.possible_families)
+        measuring = Measuring(run, cluster, self.config, setup, survey(request), facets, self.possible_families)
         await measuring.boot()
         await self._set_up_workload(run)
         await self._reach(Stage.HAS_WORKLOAD)
         growth = await measuring.probe_capacity(self._scratch_workload, self.workload)
         measured = await measuring.measure(self._holds())
 
-        planned = plan(asked, cluster.topology, measured)
+        planned = plan(request, cluster.topology, measured)
         for note in planned.notes:
             run.observer.phase(note)
         await check_servers(planned.schedule, cluster)
@@ -176,7 +173,7 @@ class ClusterSubject(WorkloadSubject):
             self._cluster,
             setting.watcher,
             fallback=setting.aim,
-            fills_defaults=not self.config.schedule,
+            fills_defaults=setting.plan.fills_fault_defaults,
             has_leases=self._cluster.topology.is_orchestrator,
             leader_wait_s=self._leader_wait_s(setting.measured),
         )
@@ -293,13 +290,12 @@ class ClusterSubject(WorkloadSubject):
 
     async def _end_faults_when_certain(self) -> None:
         """Skip the remaining faults of a long run that has an anomaly, but not before the user's time limit."""
-        if self.config.schedule:  # a replay may be about a later anomaly
+        if self.plan.faults_last_s is None:
             return
         gates = self._pace.gates
         planned = {step.fault for step in self.plan.schedule.steps}
-        user_limit_s = 0 if "time_limit" in self.config.adapts else self.plan.config.time_limit_s
         await self._pace.certainty.watch(
-            user_limit_s + LONG_S,
+            self.plan.faults_last_s + LONG_S,
             lambda: len(planned - gates.injected - gates.over) / max(1, len(planned)),
             gates.abandon,
         )

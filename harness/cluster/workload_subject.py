@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
-from functools import partial
+from functools import cached_property, partial
 from typing import Final
 
 import msgspec
@@ -48,10 +48,12 @@ from kingslayer.harness.cluster.evidence.canaries import Canaries
 from kingslayer.harness.cluster.evidence.probes import RecoveryProbe
 from kingslayer.harness.cluster.fault_source import FaultSource, Setting
 from kingslayer.harness.cluster.judging.criteria import criteria
+from kingslayer.harness.cluster.judging.episodes import played_episodes
 from kingslayer.harness.cluster.judging.promised import promises_of
 from kingslayer.harness.cluster.judging.stopped_faults import stopped_faults
-from kingslayer.harness.cluster.planning.conditions import played_episodes
-from kingslayer.harness.cluster.planning.planner import Plan
+from kingslayer.harness.cluster.planning.draft import Draft
+from kingslayer.harness.cluster.planning.plan import Plan
+from kingslayer.harness.cluster.planning.planner import plan_beside
 from kingslayer.harness.run.judge import Criteria
 from kingslayer.harness.run.recorder import Recorder
 from kingslayer.harness.run.runner import Job, Played, Run, Started, Subject
@@ -62,9 +64,8 @@ from kingslayer.history.effects import Effect
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.history.verdict import Summary
-from kingslayer.nemesis.scenarios import Scenario, scenario_in, scenario_of
 from kingslayer.nemesis.schedule.run_plan import impossible
-from kingslayer.options.config import Expected, Orchestrator, RunConfig, RunRecord, Schedule
+from kingslayer.options.config import Expected, Orchestrator, RunRecord
 from kingslayer.primitives.registry import own_sentences
 from kingslayer.primitives.roles import EXCLUSIVE_TAKES
 from kingslayer.text.quoting import command_line
@@ -112,26 +113,25 @@ class WorkloadSubject(Subject):
 
     shared: Shared
 
-    def __init__(
-        self, cluster: Cluster, config: RunConfig, workload: Workload, schedule: Schedule, barrier: Barrier
-    ) -> None:
-        self.config = config
-        self.schedule = schedule
-        self.workload = workload
+    def __init__(self, cluster: Cluster, draft: Draft, barrier: Barrier) -> None:
+        self.config = draft.config
+        self.schedule = draft.schedule
+        self.workload = draft.workload
         self.barrier = barrier
         self.player: Player | None = None
         self.site_hits: dict[str, int] = {}
         self._cluster = cluster
+        self._draft = draft
         self._features: Features | None = None
         self._typical_load: TypicalLoad | None = None
         self._has_crashed_at_boot = False
-        self._reach = partial(barrier.reach, config.workload)
-        barrier.join(config.workload)
+        self._reach = partial(barrier.reach, draft.config.workload)
+        barrier.join(draft.config.workload)
 
-    @property
+    @cached_property
     def plan(self) -> Plan:
-        """The plan of the run, which all workloads on its cluster follow."""
-        return self.shared.setting.plan
+        """The plan of the run. Its faults and times are those of all workloads on its cluster."""
+        return plan_beside(self.shared.setting.plan, self._draft.request)
 
     @property
     def faults(self) -> nemesis.Nemesis | None:
@@ -149,9 +149,7 @@ class WorkloadSubject(Subject):
             return super().played()
 
         schedule, time_limit_s = self.shared.source.played()
-        config = replace(self.plan.timed(self.config), time_limit_s=time_limit_s)
-        if load := self._typical_load:
-            config = replace(config, rate=load.rate, op_timeout_s=load.timeout_s)
+        config = self.plan.replayed_by(time_limit_s, self._typical_load)
         return Played(config, self.faults.followed(schedule) if self.faults else schedule)
 
     def fault_calls(self, faults: Injector) -> FaultCalls:
@@ -170,7 +168,9 @@ class WorkloadSubject(Subject):
             self._features = await unless(run.stop, features_of(self._cluster, self.config, self.workload))
         if self._features:
             self.workload = self._new_workload()
-        self.player = player_of(self.workload, self.config, self._cluster.system, run)
+        self.player = player_of(
+            self.workload, self.config, self._cluster.system, run, asks_both_sides=self._draft.asks_both_sides
+        )
 
     @property
     def hold_s(self) -> float:
@@ -183,7 +183,7 @@ class WorkloadSubject(Subject):
 
     def _started(self) -> Started:
         """Return what the run records about a cluster that has booted."""
-        return self._described()._replace(faults=self.faults, expected=self._expected(scenario_of(self.config)))
+        return self._described()._replace(faults=self.faults, expected=self._expected())
 
     def _described(self) -> Started:
         """Return the nodes, the versions and the settings. Some systems draw their server settings from the seed."""
@@ -224,7 +224,7 @@ class WorkloadSubject(Subject):
             versions |= system.builds
         return versions
 
-    def _expected(self, scenario: Scenario | None) -> Expected:
+    def _expected(self) -> Expected:
         """Return what the checkers must know about the system. It is stored, so a later check needs no system."""
         system = self._cluster.system
         config = self.config
@@ -238,7 +238,7 @@ class WorkloadSubject(Subject):
             canary=self._canary() is not None,
             kept_holds=self._kept_script() is not None,
             why_no_canary=traits_of(self.workload).why_no_canary,
-            scenario=msgspec.to_builtins(scenario.facts) if scenario else None,
+            scenario=msgspec.to_builtins(self.plan.scenario),
             features=self._features,
             logged_digests=bool(self._cluster.info.digest_lines),
             available=self._cluster.info.available,
@@ -259,12 +259,12 @@ class WorkloadSubject(Subject):
 
     def _left_out(self) -> dict[str, str]:
         """Return the scenario's fault families that this run omits, each with the reason, for the verdict."""
-        scenario = scenario_in(self.config.nemesis)
-        if scenario is None:
+        named = self.plan.scenario_families
+        if not named:
             return {}
         planned = self.shared.source.families
         reasons = self._omitted_faults()
-        return {name: reasons[name] for name in scenario.families() if name in reasons and name not in planned}
+        return {name: reasons[name] for name in named if name in reasons and name not in planned}
 
     def _omitted_faults(self) -> dict[str, str]:
         """Return the families that are impossible here, or that the system does not claim to survive."""
@@ -342,9 +342,8 @@ class WorkloadSubject(Subject):
         self._pace = Pace(
             run,
             self._cluster,
-            self.plan.timed(self.config),
+            self.plan,
             self.workload,
-            self.plan.schedule,
             kept_plays or self._make_canaries(run.recorder),
             self.player,
             setting.measured.boot_s,
@@ -461,7 +460,7 @@ class WorkloadSubject(Subject):
 
     def explained(self, summary: Summary, history: History, record: RunRecord) -> Summary:
         """Add what the run has covered, and to an invalid verdict the hints that may explain it."""
-        episodes = played_episodes(self.config, record.schedule, history)
+        episodes = played_episodes(self._draft.episodes, record.schedule, history)
         summary = replace(summary, episodes=episodes or msgspec.UNSET, sites=self.site_hits or msgspec.UNSET)
         if summary.verdict != "invalid":
             return summary

@@ -8,9 +8,11 @@ from typing import Any
 
 from kingslayer import workloads
 from kingslayer.api.protocols import Backend, System
+from kingslayer.harness.cluster.planning.draft import Draft
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.reporting import write_report
+from kingslayer.harness.request import Request
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.stop import Stop
@@ -36,7 +38,7 @@ def run_one(each: RunConfig, store: Path, system: System | None = None, backend:
         stop = Stop()
         async with session.cluster(each, stop) as cluster:
             return await Run(
-                ClusterSubject(cluster, session.fill(each), workload, plan_run(each)),
+                ClusterSubject(cluster, Draft(Request(session.fill(each)), workload, plan_run(each))),
                 store,
                 told,
                 stop,

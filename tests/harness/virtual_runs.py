@@ -7,8 +7,10 @@ from pathlib import Path
 from kingslayer import workloads
 from kingslayer.checkers import of_every_run
 from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.planning.draft import Draft
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.cluster.testbeds import Testbed
+from kingslayer.harness.request import Request
 from kingslayer.harness.run.judge import judge
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.store import HISTORY
@@ -38,7 +40,7 @@ def run(config: RunConfig, folder: Path) -> tuple[Summary, History]:
     async def drive() -> None:
         cluster = Cluster(session.backend, session.system, config.node_names())
         await cluster.up(session.paths)
-        subject = ClusterSubject(cluster, session.fill(config), workload, plan_run(config))
+        subject = ClusterSubject(cluster, Draft(Request(session.fill(config)), workload, plan_run(config)))
         whole = Run(subject, folder, told, report=None, clock_ns=virtual_time.now_ns)
         await whole.record()
         (whole.folder.path / HISTORY).replace(path)

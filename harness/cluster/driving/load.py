@@ -207,11 +207,13 @@ class Load:
         latency_s: the 90th percentile of the cluster before the first fault.
     """
 
-    def __init__(self, config: RunConfig, meter: Meter) -> None:
+    def __init__(self, config: RunConfig, meter: Meter, *, adapts_rate: bool, adapts_timeout: bool) -> None:
         self.rate = config.rate
         self.timeout_s = config.op_timeout_s
         self.latency_s = 0.0
         self._config = config
+        self._adapts_rate = adapts_rate
+        self._adapts_timeout = adapts_timeout
         self._meter = meter
         self._last_window = LoadSample((), 0.0, is_disturbed=False)
         self._overload_throughput = 0.0
@@ -239,7 +241,7 @@ class Load:
             changed()
 
             is_fast = self.latency_s <= SLOW_S
-            keeps_up = window.queued_s <= QUEUED_S or "rate" not in self._config.adapts
+            keeps_up = window.queued_s <= QUEUED_S or not self._adapts_rate
             # A slow cluster gets at least a second window, because the first one measures the clients' start.
             if is_fast or (number > 0 and keeps_up):
                 return
@@ -269,7 +271,7 @@ class Load:
 
     def _fit_timeout(self, measured_s: float) -> None:
         """Let the timeout follow a measured latency, unless the user has set it."""
-        if "op_timeout" in self._config.adapts:
+        if self._adapts_timeout:
             needed_s = min(TIMEOUT_MAX_S, TIMEOUT_FACTOR * measured_s)
             slowly_falling_s = max(needed_s, TIMEOUT_DECAY * self.timeout_s)
             self.timeout_s = max(self._config.op_timeout_s, round(slowly_falling_s, 2))
@@ -278,7 +280,7 @@ class Load:
         """Lower the rate if requests queue up, and raise it if they do not, unless the user has set it."""
         previous = self._last_window
         self._last_window = window
-        if "rate" not in self._config.adapts:
+        if not self._adapts_rate:
             return
 
         successes_s = [sample.seconds for sample in window.samples if sample.outcome == "ok"]

@@ -51,12 +51,13 @@ from kingslayer.harness.cluster.driving.throttle import Throttle
 from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.harness.cluster.evidence.certainty import Certainty
 from kingslayer.harness.cluster.evidence.spare_state import SpareState
+from kingslayer.harness.cluster.planning.plan import Plan
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
-from kingslayer.history.op import CATCH_UP, RUN, SCRIPT, WAIT, Call, EventType
+from kingslayer.history.op import CATCH_UP, RUN, WAIT, Call, EventType
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.follow import Gates
-from kingslayer.options.config import RunConfig, Schedule, Step
+from kingslayer.options.config import Step
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.growth import Growing, Growth
 from kingslayer.workloads.scripts.faults import SharedFaults
@@ -126,9 +127,8 @@ class Pace:
         self,
         run: Run,
         cluster: Cluster,
-        config: RunConfig,
+        plan: Plan,
         workload: Workload,
-        schedule: Schedule,
         spare: SpareState | None,
         player: Player | None,
         boot_s: float,
@@ -140,6 +140,9 @@ class Pace:
         recovery_s: Callable[[], float],
         lease_s: float = 0.0,
     ) -> None:
+        config = plan.config
+        schedule = plan.schedule
+        self.plan = plan
         self._recovery_s = recovery_s
         self._has_failed_heal = has_failed_heal
         self._barrier = barrier
@@ -156,7 +159,7 @@ class Pace:
         self.growth: Growth | None = None
         self.steering: RequestSteering | None = None
         self._scripts = SharedFaults(player, boot_s) if player and player.source.mode in ACROSS_FAULTS else None
-        self.is_holding = bool(self.gates.closed) or "time_limit" in config.adapts or player is not None
+        self.is_holding = bool(self.gates.closed) or plan.adapts.time_limit or player is not None
 
         self._run = run
         self._cluster = cluster
@@ -167,7 +170,7 @@ class Pace:
         self._waits_at_end = bool(schedule.waits) or any(step.episode for step in self._steps)
 
         self._meter = Meter(traits_of(workload).untimed, run.recorder.now_ns, is_disturbed)
-        self.load = Load(config, self._meter)
+        self.load = Load(config, self._meter, adapts_rate=plan.adapts.rate, adapts_timeout=plan.adapts.op_timeout)
         self.certainty = Certainty(run, cluster, is_virtual=recovery.is_virtual(config))
         self._has_settled = asyncio.Event()
         self._is_relaxed = False
@@ -236,7 +239,7 @@ class Pace:
 
     async def _settle_load(self) -> None:
         """Find a rate and a timeout that the healthy cluster sustains."""
-        if getattr(self._cluster.system, "has_client_program", False) and "op_timeout" in self.config.adapts:
+        if getattr(self._cluster.system, "has_client_program", False) and self.plan.adapts.op_timeout:
             self._drive.set_timeout(COLD_TIMEOUT_S)
         await self.load.settle(self._apply_load)
         self._has_settled.set()
@@ -514,11 +517,11 @@ class Pace:
 
     async def _gather_evidence(self) -> None:
         """Unless the user has set a time limit, extend the run until it has enough successes; see OK_WANTED."""
-        if "time_limit" not in self.config.adapts:
+        if not self.plan.adapts.time_limit:
             return
 
         wanted: float = OK_WANTED
-        if "rate" not in self.config.adapts:
+        if not self.plan.adapts.rate:
             wanted = max(OK_MIN, min(OK_WANTED, self.config.rate * self.time_limit_s * OK_SHARE))
 
         counts = self._run.recorder.clients
@@ -530,17 +533,16 @@ class Pace:
 
     def needs_overtime(self, overtime_s: float) -> bool:
         """Return whether the clients go on after the time limit, because only chance has left too few successes."""
-        config = self.config
-        is_scripted = config.schedule or config.exact or SCRIPT in config.options
-        could_suffice = config.rate * self.time_limit_s >= OK_MIN
+        could_suffice = self.config.rate * self.time_limit_s >= OK_MIN
         # If many requests have failed, the server is the cause.
         is_short = 0 < self._run.recorder.clients["ok"] < OK_MIN and self.traffic.calls < OK_WANTED
         has_time = overtime_s < min(PATIENCE_S, self.time_limit_s)
-        return is_short and could_suffice and has_time and not (is_scripted or self.has_given_up)
+        may_go_on = self.plan.may_go_overtime and not self.has_given_up
+        return is_short and could_suffice and has_time and may_go_on
 
     async def _finish_scripts(self, player: Player, begin_s: float) -> None:
         """Let the scripts play until the time limit. A run without faults may go on until each has been played."""
-        may_overrun = "time_limit" in self.config.adapts or player.source.mode in AWAITED
+        may_overrun = self.plan.adapts.time_limit or player.source.mode in AWAITED
         end_s = begin_s + self.time_limit_s + self.gates.delay_s
         await asyncio.sleep(end_s - self._now_s())
         if may_overrun and not self._steps and not self._scripts:
@@ -567,7 +569,7 @@ class Pace:
             if not missing:
                 break
             waited_s = self._now_s() - begin_s
-            adapts = "op_timeout" in self.config.adapts or recovery.is_virtual(self.config)
+            adapts = self.plan.adapts.op_timeout or recovery.is_virtual(self.config)
             may_relax = adapts and not self._is_relaxed
             if waited_s >= RELAX_S and self.gates.is_abandoned:
                 # A case leaves the server of its own crash dead, so a single server would never answer.
@@ -673,7 +675,7 @@ class _PacedSource(Source):
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
         rate = pace.load.rate
-        if now_ns >= pace.rests_from_s * SECOND_NS and "rate" in config.adapts:
+        if now_ns >= pace.rests_from_s * SECOND_NS and pace.plan.adapts.rate:
             rate = min(rate, RESTING_RATE)
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate

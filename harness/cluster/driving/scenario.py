@@ -15,22 +15,18 @@ import dataclasses
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from msgspec.structs import replace
-
 from kingslayer.api.capabilities import actions_of, services_of
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
-from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.history.effects import GROW, OF_LOAD, Effect
 from kingslayer.nemesis import FAMILIES, family
-from kingslayer.nemesis.scenarios import Scenario, scenario_in
+from kingslayer.nemesis.scenarios import Scenario
 from kingslayer.nemesis.scenarios.episodes import USUAL_HOLD_S
 from kingslayer.nemesis.scenarios.over_store import ANY_LEASE, ANY_ORCHESTRATOR, Timings, episodes_of, lacking
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
-from kingslayer.options.config import RunConfig
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
 from kingslayer.promises import store_situations
@@ -49,20 +45,6 @@ NO_SERVICE: Final = "it needs a service that the nodes share, such as a database
 NO_LEASE: Final = "it needs nodes that elect a leader through their store; if yours do, add the table [lease]"
 UNREADABLE_STORE: Final = "it needs a lease in PostgreSQL or Redis, whose requests kingslayer can read"
 STATELESS: Final = "the description says that the nodes are `stateless`"
-
-
-def suited(config: RunConfig) -> RunConfig:
-    """Add the system's `small` options, such as a low snapshot threshold, if the run's scenario needs them.
-
-    Options that the user has set take precedence. A stored schedule comes with the options that its bug needs.
-    """
-    scenario = scenario_in(config.nemesis)
-    return with_small(config) if scenario and scenario.facts.small and not config.schedule else config
-
-
-def with_small(config: RunConfig) -> RunConfig:
-    """Add a value for each of the system's `small` options that the run lacks, drawn from its seed."""
-    return replace(config, options=info_of(find_system(config.system)).drawn_small(config.seed) | config.options)
 
 
 def is_store(system: System, fitting: Collection[str]) -> bool:

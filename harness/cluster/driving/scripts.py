@@ -13,7 +13,6 @@ from kingslayer.api.features import PORTABLE_GRANTS
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.cluster.driving.scenario import is_store
-from kingslayer.harness.cluster.planning.conditions import asks_both_sides
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.history.effects import Effect
@@ -46,7 +45,9 @@ class HistoryJournal:
         self.run.recorder.record(RUN, "info", SCRIPT, None, key, msgspec.to_builtins(played))
 
 
-def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -> Player | None:
+def player_of(
+    workload: Workload, config: RunConfig, system: System, run: Run, *, asks_both_sides: bool
+) -> Player | None:
     """Return the player of a run; None if the workload has no scripts, or the run has too few clients for them."""
     source = getattr(workload, "scripts", None)
     if not isinstance(source, ScriptSource):
@@ -65,7 +66,7 @@ def player_of(workload: Workload, config: RunConfig, system: System, run: Run) -
         return None
 
     player = Player(source, workers, config.seed, HistoryJournal(run))
-    player.asks_sides = asks_both_sides(config) or any(script.has_sides for script in player.given)
+    player.asks_sides = asks_both_sides or any(script.has_sides for script in player.given)
     wants_moves = (source.has_conditions or player.asks_sides) and source.mode in ACROSS_FAULTS
     source.moves_holders = wants_moves and can_move_holders(system, config, workload)
     return player

@@ -15,7 +15,7 @@ from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.scripts import can_move_holders
 from kingslayer.harness.cluster.experiment.source import FaultsOfTest
 from kingslayer.harness.cluster.fault_source import Setting
-from kingslayer.harness.cluster.planning.draft import Prepared
+from kingslayer.harness.cluster.planning.draft import Draft
 from kingslayer.harness.cluster.subject import ClusterSubject
 from kingslayer.harness.run.runner import Run, Started
 from kingslayer.history.history import History
@@ -38,8 +38,8 @@ class ExperimentSubject(ClusterSubject):
 
     source: FaultsOfTest
 
-    def __init__(self, cluster: Cluster, prepared: Prepared, test: str, possible: Collection[str]) -> None:
-        super().__init__(cluster, *prepared, make_source=self._new_source)
+    def __init__(self, cluster: Cluster, draft: Draft, test: str, possible: Collection[str]) -> None:
+        super().__init__(cluster, draft, make_source=self._new_source)
         self.test = test
         self.cluster = cluster
         self.possible_families = possible

@@ -9,7 +9,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
-from kingslayer.history.history import History
 from kingslayer.history.op import SCRIPT
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec, scenario_in
 from kingslayer.nemesis.scenarios.conditions import (
@@ -23,7 +22,7 @@ from kingslayer.nemesis.scenarios.conditions import (
     pairwise,
 )
 from kingslayer.options.conditions import CONDITIONS, FEW, SEPARATOR, has_conditions, is_of_series, spelled_episodes
-from kingslayer.options.config import RunConfig, Schedule
+from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, CYCLES
 from kingslayer.workloads.scripts.sides import EXTRA_CLIENTS
 
@@ -112,20 +111,6 @@ def _with_roamers(config: RunConfig) -> RunConfig:
         adapts = tuple(name for name in config.adapts if name != "concurrency")
         config = replace(config, concurrency=config.concurrency + EXTRA_CLIENTS, adapts=adapts)
     return config
-
-
-def played_episodes(config: RunConfig, schedule: Schedule, history: History) -> tuple[str, ...]:
-    """Return the conditions of each episode in which every planned fault family has struck."""
-    if config.schedule:  # `shrink` removes faults, and keeps the option
-        return ()
-    struck = {fault.fault for fault in history.faults if fault.verified and not fault.why_harmless}
-    played = []
-    for number, text in enumerate(spelled_episodes(config.options), 1):
-        kinds = {step.kind for step in schedule.steps if step.episode == number and step.fault in struck}
-        families = {FAMILY_OF[word] for word in text.split("+") if word in FAMILY_OF}
-        if kinds and families <= kinds:
-            played.append(text)
-    return tuple(played)
 
 
 def asks_both_sides(config: RunConfig) -> bool:

@@ -1,4 +1,4 @@
-"""Makes the plan of a run from what was asked, the topology and the measurements. Pure functions.
+"""Makes the plan of a run from its request, the topology and the measurements. Pure functions.
 
 The times of a scenario are multiples of the failover time, so its faults are planned again once that is measured.
 """
@@ -6,14 +6,11 @@ The times of a scenario are multiples of the failover time, so its faults are pl
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
-from dataclasses import dataclass
 from dataclasses import replace as changed
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
-from kingslayer.api.system_info import SystemInfo
 from kingslayer.api.topology import Topology
 from kingslayer.checkers.elections.late_work import TURNS
 from kingslayer.checkers.elections.work import provable_burst_s
@@ -23,19 +20,22 @@ from kingslayer.harness.cluster.driving.failover import PATIENCE_S, failover_tim
 from kingslayer.harness.cluster.driving.takeover import Takeover
 from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.harness.cluster.evidence.reigns import REIGN_S_MAX
+from kingslayer.harness.cluster.planning.measurements import Holds, Measurements, Setup, Survey
+from kingslayer.harness.cluster.planning.plan import Adapts, Length, Plan
 from kingslayer.harness.cluster.registry import is_simulated
+from kingslayer.harness.request import Origin, Request
 from kingslayer.history.op import SCRIPT
 from kingslayer.history.timeline import PAUSE, SERVICE_CUT
 from kingslayer.nemesis import FAMILIES
-from kingslayer.nemesis.scenarios import Scenario, ScenarioSpec, scenario_of
+from kingslayer.nemesis.scenarios import Scenario, ScenarioSpec
 from kingslayer.nemesis.scenarios.drawn import Units
 from kingslayer.nemesis.scenarios.episodes import LEAD_S, USUAL_HOLD_S
-from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Round, Timings
-from kingslayer.nemesis.scenarios.walk import Walk
+from kingslayer.nemesis.scenarios.over_store import BRIEF_S, Timings
 from kingslayer.nemesis.schedule import zones
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import OPTIONS, RunConfig, Schedule
 from kingslayer.units import SECOND_NS, USUAL_FAILOVER_S
+from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 MARGIN: Final = 1.5
 """The safety factor on the measured failover time, because election timeouts are randomized."""
@@ -67,140 +67,119 @@ TAKEOVERS_WAITED: Final = 4
 """An error may cost a successor its first lease, or its second."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Asked:
-    """What the user has asked for, and has declared about the system.
-
-    Attributes:
-        draft: the faults that were planned before the boot. The nodes are equipped only for their families.
-        omitted: the families that are impossible here, or that the system does not claim to survive.
-        promises_failover: the system says that another node takes over from a dead leader.
-    """
-
-    config: RunConfig
-    draft: Schedule
-    info: SystemInfo
-    omitted: Collection[str] = ()
-    promises_failover: bool = False
+def survey(request: Request) -> Survey:
+    """Return what must be measured before a request can be planned."""
+    scenario = _scenario_of(request)
+    has_episodes_over_store = bool(scenario and scenario.facts.plays)
+    return Survey(
+        failover=scenario is not None and not (has_episodes_over_store or scenario.facts.services),
+        takeover=scenario is not None,
+        work_round=has_episodes_over_store and request.config.workload == LEADERSHIP and not request.is_replay,
+        aimed_scenario=scenario,
+    )
 
 
-@dataclass(frozen=True, kw_only=True)
-class Holds:
-    """How the holds of the run's workloads bear on its faults. They depend on the features that the servers have.
-
-    Attributes:
-        regrant_s: how long a successor needs to grant an abandoned hold of the run's own workload again.
-        longest_regrant_s: the same for all workloads on the cluster.
-        grace_s: how long a successor may grant nothing at all.
-        cross_faults: some workload plays scripts across the faults.
-    """
-
-    regrant_s: float = USUAL_HOLD_S
-    longest_regrant_s: float = USUAL_HOLD_S
-    grace_s: float = 0.0
-    cross_faults: bool = False
-
-
-@dataclass(frozen=True, kw_only=True)
-class Measurements:
-    """What was measured on the running cluster, before its history begins.
-
-    Attributes:
-        failover_s: how long the other nodes took to replace a paused leader. Infinite if they never did, and None if
-            that was not measured.
-        takeover: what an orchestrator has in its place; None for any other system.
-        work_period_s: the time between two actions of an orchestrator's leader.
-        work_round: its queries for each action, if the run tests its fencing.
-        is_leader_unknown: the nodes report no leader, and their logs have not shown one.
-    """
-
-    boot_s: float = 0.0
-    failover_s: float | None = None
-    takeover: Takeover | None = None
-    work_period_s: float = 1.0
-    work_round: Round | None = None
-    is_leader_unknown: bool = False
-    holds: Holds = Holds()
-
-
-class Length(NamedTuple):
-    """The length of a run, in seconds and in faults."""
-
-    time_limit_s: float
-    faults: int
-
-
-@dataclass(frozen=True, kw_only=True)
-class Plan:
-    """What a run is going to do.
-
-    Attributes:
-        config: the settings that were asked for, with the times that were left open.
-        failover_s: how long the checkers allow for a failover; 0 if that is unknown.
-        no_successor_s: how long the leader was paused without the failover that the system promises; otherwise 0.
-        length_if_aimed: the faults are repeated for each node, but this length suffices once the leader is known.
-        open_ended_walk: the scenario's walk, if it may end as soon as it has gone far enough.
-        notes: what the user is told about it.
-    """
-
-    config: RunConfig
-    schedule: Schedule
-    failover_s: float = 0.0
-    no_successor_s: float = 0.0
-    length_if_aimed: Length | None = None
-    open_ended_walk: Walk | None = None
-    notes: tuple[str, ...] = ()
-
-    def timed(self, config: RunConfig) -> RunConfig:
-        """Return the settings of any workload on the cluster, with the times of this plan."""
-        return replace(
-            config,
-            time_limit_s=self.config.time_limit_s,
-            first_pass_s=self.config.first_pass_s,
-            op_timeout_s=self.config.op_timeout_s,
-            adapts=self.config.adapts,
-        )
-
-
-def plan(asked: Asked, topology: Topology, measured: Measurements) -> Plan:
+def plan(request: Request, topology: Topology, measured: Measurements) -> Plan:
     """Return the plan of a run. A replay keeps its stored faults."""
-    config = asked.config
-    planned = Plan(config=config, schedule=asked.draft, failover_s=_failover_s(asked, measured))
+    planned = _with_faults(request, topology, measured)
+    if recovery.is_virtual(request.config):  # from here on, options adapt only to the speed of a real machine
+        adapts = Adapts()
+        planned = changed(planned, config=replace(planned.config, adapts=()))
+    else:
+        adapts = Adapts(
+            rate=request.leaves_open("rate"),
+            op_timeout=request.leaves_open("op_timeout"),
+            time_limit=request.leaves_open("time_limit"),
+        )
+        # Peers may split while all of them reach the store, so their partitions spare it.
+        spares_store = topology.has_peers or SERVICE_CUT in measured.setup.omitted
+        if not (spares_store or request.is_replay):
+            planned = _with_both_zones(planned)
 
-    scenario = scenario_of(config)
+    scenario = request.faults.scenario
+    planned = changed(
+        planned,
+        adapts=adapts,
+        fills_fault_defaults=not request.is_replay,
+        faults_last_s=_faults_last_s(request, planned.config.time_limit_s),
+        growth_episodes=growth_episodes(request),
+        scenario_families=tuple(scenario.families()) if scenario else (),
+    )
+    return plan_beside(planned, request)
+
+
+def plan_beside(host: Plan, request: Request) -> Plan:
+    """Return the plan of any workload on a cluster. It has the faults and the times of the run that injects them."""
+    config = replace(
+        request.config,
+        time_limit_s=host.config.time_limit_s,
+        first_pass_s=host.config.first_pass_s,
+        op_timeout_s=host.config.op_timeout_s,
+        adapts=host.config.adapts,
+    )
+    scenario = _scenario_of(request)
+    is_scripted = request.is_replay or config.exact or SCRIPT in config.options
+    return changed(host, config=config, scenario=scenario.facts if scenario else None, may_go_overtime=not is_scripted)
+
+
+def growth_episodes(request: Request) -> int | None:
+    """Return how many kinds of episodes a scenario has that is all about growth; None for any other run."""
+    scenario = _scenario_of(request)
+    if scenario is None or request.is_replay:  # a stored schedule may have its bug in a late episode
+        return None
+    return len(scenario.facts.conditions) if "large" in scenario.facts.always.split("+") else None
+
+
+def _scenario_of(request: Request) -> Scenario | None:
+    """Return the scenario of a run, under the conditions that the run asks for."""
+    scenario = request.faults.scenario
+    return scenario.under(request.config.options) if scenario else None
+
+
+def _faults_last_s(request: Request, time_limit_s: float) -> float | None:
+    if request.is_replay:  # it may be about a later anomaly
+        return None
+    return 0.0 if request.leaves_open("time_limit") else time_limit_s
+
+
+def _is_open_ended(request: Request) -> bool:
+    """Return whether the planner chooses how many faults the run has."""
+    return request.leaves_open("time_limit") and not request.is_replay
+
+
+def _with_faults(request: Request, topology: Topology, measured: Measurements) -> Plan:
+    """Return a plan with the faults and the times that fit the measurements."""
+    config = request.config
+    setup = measured.setup
+    planned = Plan(config=config, schedule=setup.drafted, failover_s=_failover_s(measured))
+
+    scenario = _scenario_of(request)
     if scenario and scenario.facts.plays:
-        planned = _over_store(planned, scenario, asked, topology, measured)
+        planned = _over_store(planned, scenario, request, topology, measured)
     elif scenario:
-        planned = _scaled(planned, scenario, asked, measured)
-    elif asked.draft.steps and (SCRIPT in config.options or _has_spaced_random_faults(config)):
+        planned = _scaled(planned, scenario, request, measured)
+    elif setup.drafted.steps and (SCRIPT in config.options or _has_spaced_random_faults(request)):
         planned = _waiting_for_recovery(planned)
 
     is_watched = scenario and scenario.facts.plays
-    has_planned_faults = planned.schedule.steps and not config.schedule
-    if asked.info.work_lines and has_planned_faults and not is_watched:
-        end_s = round(_last_heal_s(planned.schedule) + _timings(asked, measured).overlap_s, 1)
+    has_planned_faults = planned.schedule.steps and not request.is_replay
+    if setup.info.work_lines and has_planned_faults and not is_watched:
+        end_s = round(_last_heal_s(planned.schedule) + _timings(measured).overlap_s, 1)
         time_limit_s = max(end_s, planned.config.time_limit_s)  # two workers show best once the faults are over
         planned = changed(planned, config=replace(planned.config, time_limit_s=time_limit_s))
-
-    if recovery.is_virtual(config):  # from here on, options adapt only to the speed of a real machine
-        return changed(planned, config=replace(planned.config, adapts=()))
-
-    # Peers may split while all of them reach the store, so their partitions spare it.
-    spares_store = topology.has_peers or SERVICE_CUT in asked.omitted
-    return planned if spares_store or config.schedule else _with_both_zones(planned)
+    return planned
 
 
-def _failover_s(asked: Asked, measured: Measurements) -> float:
+def _failover_s(measured: Measurements) -> float:
     """Return the declared failover time, or else the one that follows from an orchestrator's takeover."""
-    if asked.info.failover_s or not (measured.takeover and measured.takeover.seconds):
-        return asked.info.failover_s
+    if measured.setup.info.failover_s or not (measured.takeover and measured.takeover.seconds):
+        return measured.setup.info.failover_s
     return max(round(MARGIN * measured.takeover.seconds, 2), USUAL_FAILOVER_S)
 
 
-def _has_spaced_random_faults(config: RunConfig) -> bool:
+def _has_spaced_random_faults(request: Request) -> bool:
     """Return whether the faults are randomly planned, and far enough apart for the cluster to recover."""
-    # Any name other than a fault family's stands for a scenario or a schedule file.
-    return not config.schedule and FAMILIES.keys() >= {*config.nemesis} and config.interval_s >= DENSE_S
+    return request.faults.origin is Origin.RANDOM and request.config.interval_s >= DENSE_S
 
 
 def _waiting_for_recovery(planned: Plan) -> Plan:
@@ -215,21 +194,23 @@ def _last_heal_s(schedule: Schedule) -> float:
     return max(step.stop_s for step in schedule.steps)
 
 
-def _over_store(planned: Plan, scenario: Scenario, asked: Asked, topology: Topology, measured: Measurements) -> Plan:
+def _over_store(
+    planned: Plan, scenario: Scenario, request: Request, topology: Topology, measured: Measurements
+) -> Plan:
     """Plan the episodes of a scenario for nodes over a store. Each comes once, whatever the time limit."""
     planned = _with_note(planned, f"looking for this mistake: {scenario.facts.mistake}")
-    if asked.config.schedule:
+    if request.is_replay:
         return planned
 
-    timings = _timings(asked, measured)
-    schedule = plan_run(asked.config, asked.omitted, topology=topology, timings=timings)
+    timings = _timings(measured)
+    schedule = plan_run(request.config, measured.setup.omitted, topology=topology, timings=timings)
     has_old_leader = topology.is_orchestrator and schedule.steps[-1].kind != "kill"
-    return _watching(changed(planned, schedule=schedule), timings.watch_s if has_old_leader else BRIEF_S)
+    return _watching(changed(planned, schedule=schedule), request, timings.watch_s if has_old_leader else BRIEF_S)
 
 
-def _timings(asked: Asked, measured: Measurements) -> Timings:
+def _timings(measured: Measurements) -> Timings:
     """Return the lengths of the episodes over a store."""
-    info = asked.info
+    info = measured.setup.info
     holds = measured.holds
     takeover = measured.takeover or Takeover()
     takeover_s = max(takeover.seconds, USUAL_FAILOVER_S)
@@ -249,40 +230,39 @@ def _timings(asked: Asked, measured: Measurements) -> Timings:
         takeover_s=takeover_s,
         overlap_s=round(max(needs_s), 1),
         patience_s=round(patience_s, 1),
-        proof_s=round(proof_s if asked.promises_failover else patience_s, 1),
+        proof_s=round(proof_s if measured.setup.promises_failover else patience_s, 1),
         work_round=measured.work_round,
         burst_s=round(provable_burst_s(measured.work_period_s, takeover_s), 1) if info.work_lines else 0.0,
     )
 
 
-def _watching(planned: Plan, watch_s: float) -> Plan:
+def _watching(planned: Plan, request: Request, watch_s: float) -> Plan:
     """Extend a run after its last heal, because its end could hide what an old leader does when it returns."""
     config = planned.config
     end_s = round(_last_heal_s(planned.schedule) + watch_s, 1)
-    time_limit_s = end_s if "time_limit" in config.adapts else max(end_s, config.time_limit_s)
+    time_limit_s = end_s if request.leaves_open("time_limit") else max(end_s, config.time_limit_s)
     return changed(planned, config=replace(config, time_limit_s=time_limit_s))
 
 
-def _scaled(planned: Plan, scenario: Scenario, asked: Asked, measured: Measurements) -> Plan:
+def _scaled(planned: Plan, scenario: Scenario, request: Request, measured: Measurements) -> Plan:
     """Scale a scenario to the cluster's failover time. A replay is scaled too, so that its checks are the same."""
     facts = scenario.facts
     measured_s = _measured_failover_s(facts, measured)
     has_no_successor = measured_s == math.inf
-    must_have_one = asked.promises_failover and PAUSE not in asked.omitted
-    unit_s = _time_unit_s(None if has_no_successor else measured_s, asked, facts)
+    must_have_one = measured.setup.promises_failover and PAUSE not in measured.setup.omitted
+    unit_s = _time_unit_s(None if has_no_successor else measured_s, request, measured.setup, facts)
     units = Units(unit_s, measured.holds.longest_regrant_s)
 
-    config, schedule = _in_units(asked, facts, units)
-    is_open_ended = "time_limit" in config.adapts and not config.schedule
+    config, schedule = _in_units(request, measured.setup.drafted, facts, units)
     planned = Plan(
         config=config,
         schedule=schedule,
         failover_s=max(planned.failover_s * (1 if measured.takeover else STATED_SHARE), unit_s),
-        no_successor_s=failover_timeout_s(asked.info) if has_no_successor and must_have_one else 0.0,
-        open_ended_walk=scenario.walk if is_open_ended else None,
+        no_successor_s=failover_timeout_s(measured.setup.info) if has_no_successor and must_have_one else 0.0,
+        open_ended_walk=scenario.walk if _is_open_ended(request) else None,
         notes=(f"looking for this mistake, with a failover of {unit_s:g} s: {facts.mistake}",),
     )
-    if config.schedule:
+    if request.is_replay:
         return planned
 
     if facts.conditions:
@@ -292,7 +272,7 @@ def _scaled(planned: Plan, scenario: Scenario, asked: Asked, measured: Measureme
     if facts.failover:
         planned = _with_patience(planned, measured.holds)
     if measured.takeover and facts.new_leaders:
-        planned = _watching(planned, _timings(asked, measured).watch_s)
+        planned = _watching(planned, request, _timings(measured).watch_s)
     return _waiting_for_recovery(planned) if facts.waits and measured.holds.cross_faults else planned
 
 
@@ -305,23 +285,22 @@ def _measured_failover_s(facts: ScenarioSpec, measured: Measurements) -> float |
     return measured.takeover.seconds
 
 
-def _time_unit_s(measured_s: float | None, asked: Asked, facts: ScenarioSpec) -> float:
+def _time_unit_s(measured_s: float | None, request: Request, setup: Setup, facts: ScenarioSpec) -> float:
     """Return the failover time in which a scenario counts: the measured one, else the declared one, else a default."""
-    assumed_s = asked.info.failover_s or USUAL_FAILOVER_S
+    assumed_s = setup.info.failover_s or USUAL_FAILOVER_S
     failover_s = MARGIN * measured_s if measured_s else assumed_s
     failover_s = max(failover_s, FAILOVER_S_MIN, facts.least_failover_s)
-    if asked.config.stretch:  # a second attempt plays the scenario more slowly
-        failover_s *= asked.config.stretch
+    if request.config.stretch:  # a second attempt plays the scenario more slowly
+        failover_s *= request.config.stretch
     return round(failover_s, 2)
 
 
-def _in_units(asked: Asked, facts: ScenarioSpec, units: Units) -> tuple[RunConfig, Schedule]:
+def _in_units(request: Request, draft: Schedule, facts: ScenarioSpec, units: Units) -> tuple[RunConfig, Schedule]:
     """Return a scenario's settings and faults for these units of time."""
-    config = asked.config
-    is_time_limit_open = "time_limit" in config.adapts and not config.schedule
-    if facts.episodes and is_time_limit_open:
-        config = replace(config, time_limit_s=_time_for(facts.episodes, config, asked.draft, units))
-    schedule = _replanned(config, asked.draft, units)
+    config = request.config
+    if facts.episodes and _is_open_ended(request):
+        config = replace(config, time_limit_s=_time_for(facts.episodes, config, draft, units))
+    schedule = _replanned(config, draft, units)
 
     # The scenario's timeout is in failovers. One that the user has changed takes precedence.
     if facts.op_timeout and config.op_timeout_s == OPTIONS["op_timeout"].default:
@@ -329,7 +308,7 @@ def _in_units(asked: Asked, facts: ScenarioSpec, units: Units) -> tuple[RunConfi
         config = replace(config, op_timeout_s=max(least_s, round(facts.op_timeout * units.failover_s, 2)))
 
     # A slow failover may have pushed the faults beyond the time limit.
-    end_s = 0.0 if config.schedule else _last_heal_s(schedule)
+    end_s = 0.0 if request.is_replay else _last_heal_s(schedule)
     return replace(config, time_limit_s=max(config.time_limit_s, end_s)), schedule
 
 

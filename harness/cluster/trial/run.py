@@ -27,8 +27,9 @@ from kingslayer.harness.cluster.clients.checked_facets import methods, rule
 from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.judging.promised import promises_of
+from kingslayer.harness.cluster.planning.workload_choice import check_options, fitting_workloads
 from kingslayer.harness.cluster.registry import system_of
-from kingslayer.harness.cluster.testbeds import Testbed, check_options, fitting_workloads
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.cluster.trial.calls import AnswerMissing, Trial, TrialCalls, closing
 from kingslayer.harness.cluster.trial.facet_changes import prove
 from kingslayer.harness.cluster.trial.following import Following

@@ -13,8 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.checkers.every_run.progress import GaveUp
-from kingslayer.harness.cluster.configure import FAULT_S_MIN, with_options
-from kingslayer.harness.cluster.driving.scenario import suited, with_small
+from kingslayer.harness.cluster.configure import FAULT_S_MIN, suited, with_options, with_small
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
 from kingslayer.harness.session.sources.least_evidence import FurtherRun
 from kingslayer.harness.session.suite.defaults import RunDefaults

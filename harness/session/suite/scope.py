@@ -16,7 +16,7 @@ from kingslayer.harness.cluster.driving.scenario import (
     is_in_suite,
     unmixed,
 )
-from kingslayer.harness.cluster.testbeds import fitting_workloads
+from kingslayer.harness.cluster.planning.workload_choice import fitting_workloads
 from kingslayer.harness.cluster.untestable import lacks
 from kingslayer.harness.session.record import Scope
 from kingslayer.harness.session.suite.catalog import ADMIN, own_actions

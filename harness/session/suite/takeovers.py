@@ -12,11 +12,11 @@ from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.harness.cluster.driving.scenario import promises_failover, unmixed
 from kingslayer.harness.cluster.driving.takeover import Takeover
-from kingslayer.harness.cluster.planning import planner as planning
-from kingslayer.harness.cluster.planning.planner import Asked, Measurements
+from kingslayer.harness.cluster.planning import planner
+from kingslayer.harness.cluster.planning.measurements import Measurements, Setup
+from kingslayer.harness.request import Request
 from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.harness.session.suite.plan import SuitePlan
-from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
 
@@ -43,13 +43,13 @@ def planned_lengths_s(plan: SuitePlan, tests: Iterable[SuiteTest]) -> dict[str, 
 def _length_s(system: System, config: RunConfig, impossible: Mapping[str, str], takeover_s: float) -> float:
     """Return the length of a run if each takeover lasts as long as the description says."""
     topology = topology_of(system)
-    omitted = unmixed(system, impossible, scenarios.scenario_in(config.nemesis))
-    asked = Asked(
-        config=config,
-        draft=plan_run(config, omitted, topology=topology),
+    request = Request(config)
+    omitted = unmixed(system, impossible, request.faults.scenario)
+    setup = Setup(
+        drafted=plan_run(config, omitted, topology=topology),
         info=info_of(system),
         omitted=omitted,
         promises_failover=promises_failover(system),
     )
-    planned = planning.plan(asked, topology, Measurements(takeover=Takeover(takeover_s)))
+    planned = planner.plan(request, topology, Measurements(setup=setup, takeover=Takeover(takeover_s)))
     return planned.config.time_limit_s + START_AND_END_S

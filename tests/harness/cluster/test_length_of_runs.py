@@ -6,6 +6,8 @@ from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.driving.spent_growth import SpentGrowth
+from kingslayer.harness.cluster.planning.planner import growth_episodes
+from kingslayer.harness.request import Request
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.workloads.growth import Capacity, Growth
 
@@ -47,6 +49,8 @@ def test_a_scenario_of_growth_ends_with_its_room(fields, room_bytes, ends, warni
         **{"system": "etcd", "backend": "netns", "nemesis": ("large-log",), "options": one_episode} | fields
     )
     said = []
-    spent = SpentGrowth(Growth(None, Capacity("value", 100, room_bytes), seed=1), said.append)
-    assert [spent.ends_run(config, STEPS, done) for done in range(4)] == [False, False, ends, False]
+    spent = SpentGrowth(
+        Growth(None, Capacity("value", 100, room_bytes), seed=1), growth_episodes(Request(config)), said.append
+    )
+    assert [spent.ends_run(STEPS, done) for done in range(4)] == [False, False, ends, False]
     assert len(said) == warnings

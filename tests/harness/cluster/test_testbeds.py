@@ -12,7 +12,8 @@ import pytest
 from kingslayer.api.errors import ClusterError, ContractError, UsageError
 from kingslayer.clusters.backends.in_process import MemoryBackend
 from kingslayer.clusters.systems.memory import BUGS, Memory
-from kingslayer.harness.cluster.testbeds import Testbed, check_facets, check_options, run
+from kingslayer.harness.cluster.planning.workload_choice import check_facets, check_options
+from kingslayer.harness.cluster.testbeds import Testbed, run
 from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.schedule.run_plan import left_out

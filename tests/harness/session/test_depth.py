@@ -1,6 +1,6 @@
 """The pairs of conditions and the crash sites that the runs of a batch have covered."""
 
-from kingslayer.harness.cluster.planning.conditions import played_episodes
+from kingslayer.harness.cluster.judging.episodes import played_episodes
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.views.depth import depths
 from kingslayer.history.verdict import Summary
@@ -29,11 +29,11 @@ def test_runs_with_a_verdict_add_up():
 
 
 def test_an_episode_counts_only_if_each_of_its_families_has_struck():
-    config = RunConfig(system="etcd", options={"conditions": "leader+paused/leader+killed+ahead/leader+alone"})
+    episodes = ["leader+paused", "leader+killed+ahead", "leader+alone"]
     planned = [(1, "pause"), (2, "kill"), (2, "clock"), (3, "partition")]
     steps = [
         Step(fault=number, kind=kind, start_s=number, stop_s=number + 0.5, episode=episode)
         for number, (episode, kind) in enumerate(planned)
     ]
     events = history([fault("pause", 0, 0.5), fault("kill", 1, 1.5, number=1)])
-    assert played_episodes(config, Schedule(tuple(steps)), events) == ("leader+paused",)
+    assert played_episodes(episodes, Schedule(tuple(steps)), events) == ("leader+paused",)

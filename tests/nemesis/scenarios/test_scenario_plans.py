@@ -10,8 +10,8 @@ import pytest
 from kingslayer.api.errors import UsageError
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.harness.cluster.driving.scenario import concerns, unmixed, why_unfit, workloads_of
+from kingslayer.harness.cluster.planning.workload_choice import fitting_workloads
 from kingslayer.harness.cluster.registry import make_system
-from kingslayer.harness.cluster.testbeds import fitting_workloads
 from kingslayer.nemesis import FAMILIES
 from kingslayer.nemesis.scenarios import FILES, scenario_in, shipped
 from kingslayer.nemesis.scenarios.episodes import plan_scenario, roles

@@ -11,8 +11,8 @@ from kingslayer.harness.bugs import chances
 from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.cases import read_case
 from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.planning.workload_choice import check_bug
 from kingslayer.harness.cluster.registry import system_of
-from kingslayer.harness.cluster.testbeds import check_bug
 from kingslayer.harness.cluster.trial.run import try_system
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.history.scripts import played_scripts

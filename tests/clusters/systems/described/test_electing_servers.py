@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.cluster.testbeds import fitting_workloads
+from kingslayer.harness.cluster.planning.workload_choice import fitting_workloads
 from kingslayer.nemesis import FAMILIES
 from tests.clusters.systems.described.described import described
 

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from kingslayer import workloads
 from kingslayer.api.errors import ClientError, ContractError, Definite, UsageError
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems.described import first_calls
@@ -14,6 +15,7 @@ from kingslayer.harness.cli.trial import describe
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.clients.checked_facets import checked
 from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.planning import workload_choice
 from kingslayer.harness.cluster.trial import facets
 from kingslayer.harness.cluster.trial.calls import TrialCalls
 from kingslayer.harness.cluster.trial.following import Following
@@ -177,11 +179,11 @@ def test_a_cas_whose_read_is_unreadable_has_failed(served):
 def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
     """Those that are built on cas are left out without one, and refused by name."""
     system = described(tmp_path, CLIENT + tables)
-    assert testbeds.fitting_workloads(system) == fitting
+    assert workload_choice.fitting_workloads(system) == fitting
     if "set" not in fitting:
         config = configure(str(tmp_path / "kingslayer.toml"), {"workload": "set"})
         with pytest.raises(UsageError, match=fitting[0]):
-            testbeds.check_facets(config, testbeds.workloads.find("set")({}), system)
+            workload_choice.check_facets(config, workloads.find("set")({}), system)
 
 
 @pytest.mark.netns
