@@ -21,20 +21,20 @@ import msgspec
 import pytest
 
 from kingslayer.addons.histories import detect
+from kingslayer.addons.histories.objects.counter import Counter
+from kingslayer.addons.histories.objects.fifo_queue import FifoQueue, UnorderedQueue
+from kingslayer.addons.histories.objects.kv import KeyValue
+from kingslayer.addons.histories.objects.mutex import Mutex
+from kingslayer.addons.histories.objects.owner_mutex import FencedMutex, OwnerMutex
+from kingslayer.addons.histories.objects.priority_queue import PriorityQueue
+from kingslayer.addons.histories.objects.stack import Stack
+from kingslayer.addons.maelstrom.checkers.unique_ids import GrowingIds, UniqueIds
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import MODELS, Linearizable, ModelOp, nondeterministic
 from kingslayer.checkers.linearizability import registers
 from kingslayer.checkers.models import COMPARING_CAS_REGISTER
 from kingslayer.checkers.objects.append import Append
-from kingslayer.checkers.objects.counter import Counter
-from kingslayer.checkers.objects.fifo_queue import FifoQueue, UnorderedQueue
 from kingslayer.checkers.objects.growing_set import GrowingSet
-from kingslayer.checkers.objects.kv import KeyValue
-from kingslayer.checkers.objects.mutex import Mutex
-from kingslayer.checkers.objects.owner_mutex import FencedMutex, OwnerMutex
-from kingslayer.checkers.objects.priority_queue import PriorityQueue
-from kingslayer.checkers.objects.stack import Stack
-from kingslayer.checkers.objects.unique_ids import GrowingIds, UniqueIds
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from tests.checkers import keyspace_oracle

@@ -9,12 +9,12 @@ from itertools import count
 
 import pytest
 
+from kingslayer.addons.histories.objects.counter import Counter
+from kingslayer.addons.histories.objects.mutex import Mutex
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import MODELS, Linearizable, Model, ModelOp, model, nondeterministic
 from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import Interval
-from kingslayer.checkers.objects.counter import Counter
-from kingslayer.checkers.objects.mutex import Mutex
 from kingslayer.checkers.words import NOT_SMALLEST
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import Op

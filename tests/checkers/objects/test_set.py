@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kingslayer.addons.histories.objects.full_set import FullSet
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.checkers import MODELS
-from kingslayer.checkers.objects.full_set import FullSet
 from kingslayer.checkers.objects.growing_set import GrowingSet
 from kingslayer.history.history import History
 from tests.checkers.agreement import agree, agree_with_search, verdict_of

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any, Final
 
+from kingslayer.addons.maelstrom.checkers import answers, convergence
 from kingslayer.addons.maelstrom.client import Field, MaelstromConnection, Refused
 from kingslayer.addons.maelstrom.network import Body
 from kingslayer.addons.maelstrom.options import Options
@@ -20,7 +21,7 @@ from kingslayer.addons.maelstrom.services import KEY_DOES_NOT_EXIST
 from kingslayer.addons.maelstrom.topology import topology
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import checker_for
-from kingslayer.checkers.objects import answers, convergence, kafka
+from kingslayer.checkers.objects import kafka
 from kingslayer.generator import Generator, calls, limit, mix, on_keys, script, stagger
 from kingslayer.generator.script import Script
 from kingslayer.history.history import History

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from kingslayer.addons.maelstrom.checkers.unique_ids import GrowingIds, UniqueIds
 from kingslayer.api.errors import HistoryError
-from kingslayer.checkers.objects.unique_ids import GrowingIds, UniqueIds
 from kingslayer.history.history import History
 from tests.checkers.agreement import agree, verdict_of
 from tests.checkers.drawn_history import draw

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from kingslayer.addons.histories.objects.fifo_queue import FifoQueue
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers import MODELS
-from kingslayer.checkers.objects.fifo_queue import FifoQueue
 from kingslayer.history.history import History
 from tests.checkers.agreement import agree, agree_with_search, verdict_of
 from tests.checkers.drawn_history import draw

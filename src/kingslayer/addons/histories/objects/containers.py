@@ -10,13 +10,13 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from kingslayer.addons.histories.objects import queue_findings as findings
+from kingslayer.addons.histories.objects.drains import expanded
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.linearizability.operations import different
 from kingslayer.checkers.models import Model
-from kingslayer.checkers.objects import queue_findings as findings
-from kingslayer.checkers.objects.drains import expanded
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, ObjectChecker, Rows
 from kingslayer.history.columns import NULL
 from kingslayer.history.history import NEVER_COMPLETES, History

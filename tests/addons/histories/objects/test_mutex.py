@@ -7,11 +7,11 @@ import random
 import numpy as np
 import pytest
 
+from kingslayer.addons.histories.objects.mutex import Mutex
+from kingslayer.addons.histories.objects.owner_mutex import FencedMutex
 from kingslayer.api.errors import HistoryError
 from kingslayer.api.protocols import Checker
 from kingslayer.checkers import MODELS, checker_for
-from kingslayer.checkers.objects.mutex import Mutex
-from kingslayer.checkers.objects.owner_mutex import FencedMutex
 from kingslayer.history.history import NEVER_COMPLETES, History
 from tests.checkers.agreement import agree, agree_with_search, verdict_of
 from tests.checkers.drawn_history import draw

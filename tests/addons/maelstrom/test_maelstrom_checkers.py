@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kingslayer.addons.maelstrom.checkers.answers import EchoChecker, SuccessShare
+from kingslayer.addons.maelstrom.checkers.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
 from kingslayer.api.protocols import Checker
-from kingslayer.checkers.objects.answers import EchoChecker, SuccessShare
-from kingslayer.checkers.objects.convergence import ConvergentCounter, ConvergentSet, stable_latencies_ns
 from kingslayer.checkers.objects.kafka import Kafka
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN

@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 import numpy as np
 
+from kingslayer.addons.histories.objects import queue_findings as findings
+from kingslayer.addons.histories.objects.containers import ContainerChecker, ValuesInside, covering
 from kingslayer.checkers._kernels import containers
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.linearizability.forward import SearchBudget
 from kingslayer.checkers.models import MODELS
 from kingslayer.checkers.models.priority_queue import priority
-from kingslayer.checkers.objects import queue_findings as findings
-from kingslayer.checkers.objects.containers import ContainerChecker, ValuesInside, covering
 from kingslayer.checkers.objects.near_linear import NotEligible, Object, Rows
 from kingslayer.history.history import NEVER_COMPLETES
 

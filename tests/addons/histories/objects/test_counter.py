@@ -8,9 +8,9 @@ from itertools import chain, combinations
 import numpy as np
 import pytest
 
+from kingslayer.addons.histories.objects.counter import Counter, CounterBounds
 from kingslayer.api.errors import HistoryError
 from kingslayer.checkers import MODELS
-from kingslayer.checkers.objects.counter import Counter, CounterBounds
 from kingslayer.history.history import NEVER_COMPLETES, History
 from tests.checkers.agreement import agree, agree_with_search, verdict_of
 from tests.checkers.drawn_history import draw
