@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from kingslayer.harness.cluster.configure import FAULT_S_MIN, with_options
-from kingslayer.harness.cluster.driving.scenario import suited, with_small
+from kingslayer.harness.cluster.configure import FAULT_S_MIN, suited, with_options, with_small
 from kingslayer.harness.request import Request
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function, SuiteTest

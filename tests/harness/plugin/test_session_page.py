@@ -65,7 +65,7 @@ def grid(page: Path = PAGE) -> dict[str, list[str]]:
     return {name: sorted(re.findall(r">(\d+ \w+) <small", cells)) for name, cells in rows}
 
 
-def latest() -> Overview:
+def latest() -> result_of:
     return result_of(read_record(LATEST.resolve()))
 
 
