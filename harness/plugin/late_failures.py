@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import AnomalyFound, HarnessError, Inconclusive, describe
 from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
+from kingslayer.harness.cluster.judging.checks_of_test import amended
 from kingslayer.harness.plugin import handed_in
 from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.record import RecordedRun
-from kingslayer.harness.cluster.judging.checks_of_test import amended
 from kingslayer.options.config import OwnCheck, OwnFinding
 from kingslayer.text.printable import visible
 

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from kingslayer.api.capabilities import services_of
 from kingslayer.api.protocols import System
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
-from kingslayer.harness.request import Request
 from kingslayer.harness.cluster.planning.beside import WORKLOADS
+from kingslayer.harness.request import Request
 from kingslayer.harness.session.suite.entry import SuiteTest
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.scenarios.conditions import WORDS

@@ -6,6 +6,7 @@ import asyncio
 from functools import partial
 
 import pytest
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClientError, ContractError, Definite, UsageError
@@ -20,7 +21,6 @@ from kingslayer.harness.cluster.trial import facets
 from kingslayer.harness.cluster.trial.calls import TrialCalls
 from kingslayer.harness.cluster.trial.following import Following
 from kingslayer.harness.cluster.trial.run import try_facet
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from tests.clusters.systems.described.described import NODES, described
 from tests.harness.silent import Silent
