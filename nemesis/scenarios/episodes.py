@@ -20,7 +20,14 @@ from kingslayer.nemesis.families import family
 from kingslayer.nemesis.scenarios import HINT, Scenario, ScenarioFault
 from kingslayer.nemesis.scenarios.conditions import draw
 from kingslayer.nemesis.scenarios.drawn import DrawnEpisode, Units
-from kingslayer.nemesis.scenarios.mix import MixedFault, mixed_steps, on_the_only_node, opening, subset_of
+from kingslayer.nemesis.scenarios.mix import (
+    MixedFault,
+    during_activity,
+    mixed_steps,
+    on_the_only_node,
+    opening,
+    subset_of,
+)
 from kingslayer.nemesis.scenarios.over_store import ANY_ORCHESTRATOR, Timings, episodes_of, lacking, steps_of
 from kingslayer.nemesis.scenarios.walk import Table, walk_episodes
 from kingslayer.nemesis.schedule.language import checked_step, fixed_steps
@@ -93,6 +100,7 @@ def plan_scenario(
     mix = scenario.mix
     if mix and mix.swarm:
         mix = subset_of(mix, missing, random)
+    activity = random.choice(mix.during) if mix and mix.during else None
     sweeps = [_swept(table, random) for table in scenario.faults]
     walk = walk_episodes(scenario.walk, nodes, random) if scenario.walk else None
 
@@ -121,6 +129,8 @@ def plan_scenario(
         """Choose the parameters of a fault of the mix. Its times are placeholders, which the mix replaces."""
         table = resolved(ScenarioFault(kind=fault.kind, at=0, lasts=1, params=fault.params), "[mix]")
         step = checked_step(f"{name}: [mix]", table, nodes, RUN_S_MAX, random)
+        if activity:
+            step = during_activity(step, activity, nodes)
         return on_the_only_node(step, nodes[0]) if mix and mix.swarm and len(nodes) == 1 else step
 
     def episode() -> list[Step]:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from random import Random
 from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from kingslayer.api.errors import UsageError
 from kingslayer.nemesis.families import FAMILIES
+from kingslayer.nemesis.points import During
 from kingslayer.nemesis.schedule.overlap import check_count, conflict_of_steps
 from kingslayer.nemesis.schedule.plan import INTERVAL_S_MIN
 from kingslayer.nemesis.targets import LEADER
@@ -72,6 +75,8 @@ class Mix(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
 
     With all at once, one loud bug would end each run. A subset always has `kill`, `partition` or `pause`.
     """
+    during: tuple[During, ...] = ()
+    """Each run draws one of these as [`during`](faults.md#crash-point) of all its faults that allow it."""
 
 
 def subset_of(mix: Mix, missing: Collection[str], random: Random) -> Mix:
@@ -90,6 +95,16 @@ def subset_of(mix: Mix, missing: Collection[str], random: Random) -> Mix:
     if chosen.isdisjoint(ABSENCES):
         chosen.add(min(ranks, key=lambda kind: (kind not in ABSENCES, ranks[kind])))
     return replace(mix, faults=[fault for fault in candidates if fault.kind in chosen])
+
+
+def during_activity(step: Step, activity: During, nodes: Sequence[str]) -> Step:
+    """Return a fault that comes during an activity if its family allows that, and otherwise during no special one."""
+    for during in (activity, "work"):
+        params = step.params | {"during": during}
+        with suppress(UsageError):
+            FAMILIES[step.kind].check(params, nodes)
+            return replace(step, params=params)
+    return step
 
 
 def on_the_only_node(step: Step, node: str) -> Step:
