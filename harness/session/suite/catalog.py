@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from kingslayer import nemesis, workloads
@@ -39,6 +39,7 @@ class Catalog:
         user_chose_faults: whether `config.nemesis` takes the place of each possible family that the system survives.
         matrix: whether each workload runs under each family alone.
         only: these workloads take the place of the system's usual ones.
+        without: the families that mixes of random faults leave out.
 
     Attributes:
         impossible: the fault families that cannot be injected, each with the reason.
@@ -53,6 +54,7 @@ class Catalog:
         user_chose_faults: bool = False,
         matrix: bool = False,
         only: Sequence[str] = (),
+        without: Collection[str] = (),
     ) -> None:
         self.system = testbed.system
         usual = _suite_workloads(self.system, config)
@@ -64,7 +66,7 @@ class Catalog:
         self._user_chose_faults = user_chose_faults
         self._matrix = matrix
 
-        possible = testbed.possible(config)
+        possible = [name for name in testbed.possible(config) if name not in without]
         # Nodes that keep their state in a shared database have nothing to lose on their own disks.
         if topology_of(self.system).is_stateless and not user_chose_faults:
             possible = [name for name in possible if name not in DISK_FAULTS]
