@@ -12,7 +12,7 @@ from kingslayer.harness.session.journal import RunJournal
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.sources.least_evidence import LeastEvidence
 from kingslayer.harness.session.suite import swarm
-from kingslayer.harness.session.suite.entry import SuiteTest
+from kingslayer.harness.session.suite.entry import SWARM, SuiteTest
 from kingslayer.harness.session.suite.plan import SuitePlan
 from kingslayer.nemesis import scenarios
 
@@ -86,7 +86,9 @@ class SwarmRuns(Repeating):
     ) -> None:
         super().__init__(plan, tests, journal, is_late)
         self._order = Random(journal.seed).sample(tests, len(tests))  # noqa: S311 - reproducible, not secret
-        self._unfit = {line.test for line in self._earlier if line.outcome.is_unfit}
+        self._unfit: set[str] = set()
+        for line in self._earlier:
+            self._drop_if_unfit(line.test, line.outcome)
         self._chosen = {(run.test, run.seed_offset) for run in self.resumed}
 
     def take(self) -> Sequence[Request]:
@@ -97,8 +99,17 @@ class SwarmRuns(Repeating):
     def learn(self, request: Request, outcomes: Sequence[Outcome]) -> None:
         """Drop a test whose faults the running system has refused."""
         super().learn(request, outcomes)
-        if any(outcome.is_unfit for outcome in outcomes):
-            self._unfit.add(request.test)
+        for outcome in outcomes:
+            self._drop_if_unfit(request.test, outcome)
+
+    def _drop_if_unfit(self, test_id: str, outcome: Outcome) -> None:
+        """Drop a refused test. Its scenario would be refused with each other workload, unless it draws its families."""
+        if not outcome.is_unfit:
+            return
+        self._unfit.add(test_id)
+        scenario = self._tests[test_id].scenario
+        if scenario and scenario != SWARM:
+            self._unfit.update(test.id for test in self._order if test.scenario == scenario)
 
     def _choose(self) -> tuple[str, int]:
         """Take the scenario that is furthest behind its share, and then the workload that is furthest behind in it."""

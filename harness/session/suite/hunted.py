@@ -80,11 +80,13 @@ def hunted(hunt: Hunt, testbed: Testbed, config: RunConfig) -> Hunted:
     for name in named_families:
         testbed.prepare(replace(config, workload=names[0], nemesis=(name,)), Quiet())
 
-    plan = _plan(hunt, Catalog(testbed, config, only=names), config)
+    runs = [replace(config, workload=name) for name in names]
+    unpromised = [name for name in FAMILIES if name not in OF_LOAD and all(why_unpromised(run, name) for run in runs)]
+    plan = _plan(hunt, Catalog(testbed, config, only=names, without=unpromised), config)
     if not hunt.faults:
         others = sorted((test for test in plan.tests if test not in plan.short and not test.why_unfit), key=priority)
-        of_suite = [] if config.exact else _promised([*plan.short, *others], config)
-        return Hunted(plan, _promised(swarm_tests(plan), config), of_suite)
+        of_suite = [] if config.exact else _promised([*plan.short, *others], plan)
+        return Hunted(plan, _promised([*swarm_tests(plan), *_without_faults(names)], plan), of_suite)
 
     tests = [test for name in named_scenarios for test in _named(name, plan, testbed)]
     if len(named_scenarios) == len(hunt.faults):
@@ -93,12 +95,17 @@ def hunted(hunt: Hunt, testbed: Testbed, config: RunConfig) -> Hunted:
     # A group such as `all` stands only for the families that the system promises to survive.
     in_groups = expand((name for name in named_families if name in GROUPS), testbed.left_out(config))
     survived = [name for name in in_groups if name in (info_of(testbed.system).survives or in_groups)]
-    implied = [name for name in survived if not why_unpromised(replace(config, workload=names[0]), name)]
+    implied = [name for name in survived if name not in unpromised]
     families = tuple(dict.fromkeys([*(name for name in named_families if name not in GROUPS), *implied]))
+    if not (families or tests or NONE in hunt.faults):
+        hint = "to test such a fault all the same, give its own name in place of the group"
+        raise UsageError(f"{testbed.system.name} promises nothing under the faults {','.join(hunt.faults)}", hint)
     tests += (test for test in _using_only(families, plan) if test not in tests)
 
     config = replace(config, nemesis=families)
     plan = _plan(hunt, Catalog(testbed, config, user_chose_faults=True, only=names), config)
+    if families and NONE in hunt.faults:
+        tests += _without_faults(names)
     return Hunted(plan, [*tests, *plan.tests], [])
 
 
@@ -129,6 +136,11 @@ def _named(name: str, plan: SuitePlan, testbed: Testbed) -> list[SuiteTest]:
     return tests
 
 
+def _without_faults(names: Sequence[str]) -> list[SuiteTest]:
+    """Return a test without faults for each workload. A race between clients needs only a load that it suits."""
+    return [SuiteTest(Function.WORKLOAD, f"{name}-{NONE}", name, NONE) for name in names]
+
+
 def _using_only(families: Sequence[str], plan: SuitePlan) -> Iterator[SuiteTest]:
     """Yield the tests of the scenarios whose faults are all of these families."""
     for test in dict.fromkeys([*plan.tests, *swarm_tests(plan)]):
@@ -138,16 +150,15 @@ def _using_only(families: Sequence[str], plan: SuitePlan) -> Iterator[SuiteTest]
                 yield test
 
 
-def _promised(tests: Sequence[SuiteTest], config: RunConfig) -> list[SuiteTest]:
+def _promised(tests: Sequence[SuiteTest], plan: SuitePlan) -> list[SuiteTest]:
     """Return the tests without a fault under which a built-in system is documented to promise nothing."""
 
     def is_promised(test: SuiteTest) -> bool:
         if test.scenario:
-            scenario = scenario_named(test.scenario)
-            families = [] if scenario.mix else scenario.families()  # a mix has other faults, too
+            families = scenario_named(test.scenario).without(plan.catalog.impossible).families()
         else:
             families = [name for name in test.faults.split(",") if name in FAMILIES]
-        run = replace(config, workload=test.workload)
+        run = replace(plan.options.defaults.config, workload=test.workload)
         return not any(why_unpromised(run, name) for name in families if name not in OF_LOAD)
 
     return [*filter(is_promised, tests)]

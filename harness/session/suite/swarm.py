@@ -18,17 +18,26 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.harness.cluster.configure import EXACT
+from kingslayer.harness.cluster.driving.scenario import unmixed
 from kingslayer.harness.cluster.registry import node_count, system_of
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.session.suite.catalog import scenario_named
 from kingslayer.harness.session.suite.entry import SWARM, SuiteTest
-from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, ScenarioSpec
+from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.options.config import RunConfig
 from kingslayer.options.varied import VARIED
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
 
-SCENARIOS: Final = {SWARM: 6, "crash-loop": 6, "crash-in-catch-up": 2, "long-absence": 1, "restarts-in-turn": 1}
+SCENARIOS: Final = {
+    SWARM: 6,
+    "crash-loop": 8,
+    "crashes-in-functions": 2,
+    "crash-in-catch-up": 2,
+    "long-absence": 1,
+    "restarts-in-turn": 1,
+}
 """The scenarios of swarm runs, each with its weight. All but the first were written for published bugs."""
 WORKLOADS: Final = {"watch": 8, "queue": 4, "lock": 3, "register": 3, "keyspace": 2}
 """The weights of workloads, if not 1. The first ones learn each revision, so they notice any write that is lost."""
@@ -40,6 +49,8 @@ TIMEOUTS_S: Final = (0.3, 1.0, 1.0, 3.0, 8.0)
 QUEUEING_CLIENTS: Final = (6, 20, 20, 60)
 QUEUEING_TIMEOUTS_S: Final = (1.0, 8.0, 8.0, 8.0)
 """For workloads in which something expires, so that clients wait for longer than their own leases live."""
+RATE_PER_CLIENT: Final = 15.0
+"""A scenario with a rate of its own gets a client for so many operations per second, since faults block some."""
 RUN_S: Final = 10.0
 """A run of `swarm` lasts a multiple of this. A longer one wastes less on its boot, and is harder to shrink."""
 PROMISING: Final = {"fsync": "on"}
@@ -55,24 +66,29 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
 
     load: dict[str, Any] = {
         "concurrency": random.choice(QUEUEING_CLIENTS if expires else CLIENTS),
-        "rate": min(random.choice(RATES), EXACT["rate"] if config.exact else max(RATES)),
+        "rate": random.choice(RATES),
         "op_timeout": random.choice(QUEUEING_TIMEOUTS_S if expires else TIMEOUTS_S),
         "time_limit": length * RUN_S if test.scenario == SWARM else 2 * RUN_S,
     }
     if facts:  # a scenario knows best which load reaches its situation
-        of_scenario = {"rate": facts.suite_rate, "op_timeout": facts.op_timeout, "time_limit": facts.suite_s}
+        of_scenario = {"op_timeout": facts.op_timeout, "time_limit": facts.suite_s}
         load = {key: value for key, value in load.items() if not of_scenario.get(key)}
         if facts.suite_rate:
             load["rate"] = facts.suite_rate
+        if facts.suite_rate and not expires:
+            load["concurrency"] = max(min(CLIENTS), round(facts.suite_rate / RATE_PER_CLIENT))
+    if config.exact:
+        load["rate"] = min(load["rate"], EXACT["rate"])
+
     values = {key: value for key, value in load.items() if key in config.adapts}
     if draws_size and not (config.hosts or node_count(config.system)):
-        values["nodes"] = random.choice(_sizes(system, config.nodes, facts))
+        values["nodes"] = random.choice(_sizes(system, config.nodes, test))
 
     offered = {**workload.options, **_built_in_options(system)}
     # The first value, which is the default, is half as likely as each other value.
     options = {name: random.choice((*offered[name], *offered[name][1:])) for name in VARIED if name in offered}
     options |= info_of(system).drawn_small(config.seed) | promising_options(system, config)
-    values["options"] = {name: value for name, value in options.items() if name not in config.options}
+    values["options"] = _compatible(test.workload, options, (facts.options if facts else {}) | config.options)
 
     # The varieties are shuffled, and the last one of each facet wins.
     varieties = [name.split("=") for name in system.facets if "=" in name]
@@ -81,15 +97,37 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
     return {key: value for key, value in values.items() if value}
 
 
-def _sizes(system: System, most: int, facts: ScenarioSpec | None) -> list[int]:
-    """Return the sizes of a cluster that suit a system and a scenario, up to the size of the session."""
+def _compatible(workload: str, drawn: Mapping[str, str], fixed: Mapping[str, str]) -> dict[str, str]:
+    """Return the drawn options that neither replace a fixed one, nor make the workload refuse the combination."""
+    kept: dict[str, str] = {}
+    for name in (name for name in drawn if name not in fixed):
+        with suppress(UsageError):
+            workloads.find(workload)({**fixed, **kept, name: drawn[name]})
+            kept[name] = drawn[name]
+    return kept
+
+
+def _sizes(system: System, most: int, test: SuiteTest) -> list[int]:
+    """Return the sizes of a cluster that suit a system and a test, up to the size of the session."""
     info = info_of(system)
-    least = max(info.nodes_min, NODES_FOR_FAILOVER if info.needs_peers else 1, facts.nodes_min if facts else 1)
+    facts = scenario_named(test.scenario).facts if test.scenario else None
+    least = max(info.nodes_min, NODES_FOR_FAILOVER if info.needs_peers else 1, _nodes_for_faults(system, test))
     if facts and facts.swarm_nodes:
         return [size for size in facts.swarm_nodes if least <= size <= most] or [most]
 
     sizes = [*(size for size in SIZES if least <= size < most), most]
     return [facts.nodes_near(size) if facts else size for size in sizes]
+
+
+def _nodes_for_faults(system: System, test: SuiteTest) -> int:
+    """Return the smallest cluster that can have the faults of a test."""
+    if not test.scenario:
+        return max((FAMILIES[name].nodes_min for name in test.faults.split(",") if name in FAMILIES), default=1)
+
+    scenario = scenario_named(test.scenario).without(unmixed(system, {}))
+    # A mix leaves out the faults that need more nodes, but one must remain.
+    of_mix = min(FAMILIES[fault.kind].nodes_min for fault in scenario.mix.faults) if scenario.mix else 1
+    return max(scenario.facts.nodes_min, of_mix)
 
 
 def promising_options(system: System, config: RunConfig) -> dict[str, str]:
