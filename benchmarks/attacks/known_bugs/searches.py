@@ -9,16 +9,20 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from kingslayer.harness.cluster.registry import system_of
+from kingslayer.harness.request import Request
 from kingslayer.harness.run.store import SCHEDULE
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
-from kingslayer.harness.session.hunt.search import search
+from kingslayer.harness.session.hunt import sources_of, testbed_of
 from kingslayer.harness.session.journal import open_journal
-from kingslayer.harness.session.pool.driver import drive
+from kingslayer.harness.session.pool.driver import unless_hopeless
 from kingslayer.harness.session.pool.place import ExecutorConfig
+from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.suite.hunted import Hunt, hunted
 from kingslayer.nemesis.schedule import file
 from kingslayer.text.quoting import file_name
 
 REPLAYS = 3
+BUDGET_S = 3600.0
+"""The default of `hunt --for`. A search is the beginning of such a hunt."""
 
 
 def minutes_of(outcomes):
@@ -64,23 +68,32 @@ class Searches(NamedTuple):
                 return minutes_of(journal.outcomes) >= minutes
 
             if not is_over():
-                hunt_plan = HuntPlan(hunt, self.executor)
-                if not self.executor.scheduler:
-                    asyncio.run(system_of(hunt_plan.base).install())
-                with self._pool(store, hunt_plan.can_reuse) as pool:
-                    for outcome in search(hunt_plan, pool, journal, is_over):
-                        print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
+                self._hunt(hunt, store, journal, is_over)
             runs = journal.outcomes
             return [each for at, each in enumerate(runs) if not minutes or minutes_of(runs[:at]) < minutes]
+
+    def _hunt(self, hunt, store, journal, is_over):
+        testbed, config = testbed_of(hunt, self.executor)
+        tests = hunted(hunt, testbed, replace(config, seed=journal.seed))
+        if not self.executor.scheduler:
+            asyncio.run(system_of(config).install())
+
+        session = Session(journal, seconds=BUDGET_S)
+        with self._pool(store, testbed.can_reuse(config)) as pool:
+            sources = sources_of(tests, session, is_over)
+            outcomes = (outcome for source in sources for _, outcome in session.new_outcomes(source, pool))
+            for outcome in unless_hopeless(outcomes):
+                print(f"{minutes_of(journal.outcomes):5.1f} min  {outcome.line()[:200]}", flush=True)
 
     def replay(self, row, found):
         """Return REPLAYS runs of the fixed version, with the settings and the faults of the run that found the bug."""
         schedule = _for_any_version(Path(found.summary.store, SCHEDULE), found.config.node_names())
-        config = replace(found.config, version=row.fixed, nemesis=(), schedule=str(schedule))
+        config = replace(found.result().record.config, version=row.fixed, schedule=str(schedule))
         with self._journal(f"{row.name} replays", config) as (store, journal):
             if left := max(0, REPLAYS - len(journal.outcomes)):
                 with self._pool(store) as pool:
-                    for outcome in drive(pool, itertools.repeat(config, left), journal.add):
+                    for outcome in pool.as_completed(itertools.repeat(config, left)):
+                        journal.add(Request(config), outcome)
                         print(f"   replay  {outcome.line()[:200]}", flush=True)
             return journal.outcomes
 
