@@ -24,6 +24,7 @@ from kingslayer.harness.session.suite.selection import priority
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
+from kingslayer.nemesis.scenarios.mix import ABSENCES
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import GROUPS, expand
 from kingslayer.options.config import RunConfig
@@ -155,7 +156,8 @@ def _promised(tests: Sequence[SuiteTest], plan: SuitePlan) -> list[SuiteTest]:
 
     def is_promised(test: SuiteTest) -> bool:
         if test.scenario:
-            families = scenario_named(test.scenario).without(plan.catalog.impossible).families()
+            scenario = scenario_named(test.scenario).without(plan.catalog.impossible)
+            families = [*scenario.families(), *(ABSENCES if scenario.facts.conditions else ())]  # conditions draw these
         else:
             families = [name for name in test.faults.split(",") if name in FAMILIES]
         run = replace(plan.options.defaults.config, workload=test.workload)

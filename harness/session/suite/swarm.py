@@ -88,7 +88,8 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
     # The first value, which is the default, is half as likely as each other value.
     options = {name: random.choice((*offered[name], *offered[name][1:])) for name in VARIED if name in offered}
     options |= info_of(system).drawn_small(config.seed) | promising_options(system, config)
-    values["options"] = _compatible(test.workload, options, (facts.options if facts else {}) | config.options)
+    fixed = (facts.options if facts else {}) | config.options
+    values["options"] = _compatible(system, test.workload, options, fixed)
 
     # The varieties are shuffled, and the last one of each facet wins.
     varieties = [name.split("=") for name in system.facets if "=" in name]
@@ -97,13 +98,15 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
     return {key: value for key, value in values.items() if value}
 
 
-def _compatible(workload: str, drawn: Mapping[str, str], fixed: Mapping[str, str]) -> dict[str, str]:
-    """Return the drawn options that neither replace a fixed one, nor make the workload refuse the combination."""
+def _compatible(system: System, workload: str, drawn: Mapping[str, str], fixed: Mapping[str, str]) -> dict[str, str]:
+    """Return the drawn options that go with the fixed ones, and that need no facet which the system lacks."""
+    make_workload = workloads.find(workload)
+    usable = {*make_workload({}).facets, *(facet.partition("=")[0] for facet in system.facets)}
     kept: dict[str, str] = {}
     for name in (name for name in drawn if name not in fixed):
         with suppress(UsageError):
-            workloads.find(workload)({**fixed, **kept, name: drawn[name]})
-            kept[name] = drawn[name]
+            if usable.issuperset(make_workload({**fixed, **kept, name: drawn[name]}).facets):
+                kept[name] = drawn[name]
     return kept
 
 
