@@ -83,7 +83,8 @@ def hunt(system: str | None, seconds: float, store: Path, as_json: bool, **flags
     from kingslayer.harness.session import journal
     from kingslayer.harness.session.hunt import run_hunt
     from kingslayer.harness.session.pool.place import ExecutorConfig
-    from kingslayer.harness.session.suite.hunted import NONE, Hunt
+    from kingslayer.harness.session.suite.hunted import Hunt
+    from kingslayer.harness.session.suite.swarm import NONE
     from kingslayer.harness.session.views import files, terminal
 
     workloads = flags.pop("workload")

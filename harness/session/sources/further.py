@@ -117,7 +117,8 @@ class SwarmRuns(Repeating):
         of_scenario = Counter(self._tests[test].scenario for test, _ in self._chosen)
 
         def turn(test: SuiteTest) -> tuple[float, int, float]:
-            scenario_turn = (of_scenario[test.scenario] + 1) / swarm.SCENARIOS.get(test.scenario, 1)
+            weight = swarm.SCENARIOS.get(test.scenario, 1) if test.scenario else swarm.WITHOUT_SCENARIO
+            scenario_turn = (of_scenario[test.scenario] + 1) / weight
             workload_turn = (runs[test.id] + 1) / swarm.WORKLOADS.get(test.workload, 1)
             return scenario_turn, of_scenario[test.scenario], workload_turn
 

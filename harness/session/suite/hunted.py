@@ -21,15 +21,18 @@ from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function, SuiteTest
 from kingslayer.harness.session.suite.plan import SuiteOptions, SuitePlan, plan_suite, swarm_tests
 from kingslayer.harness.session.suite.selection import priority
+from kingslayer.harness.session.suite.swarm import NONE
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.scenarios.mix import ABSENCES
+from kingslayer.nemesis.scenarios.traits import ranked
 from kingslayer.nemesis.schedule.language import SUFFIX
 from kingslayer.nemesis.schedule.run_plan import GROUPS, expand
 from kingslayer.options.config import RunConfig
 
-NONE: Final = "none"
+CONTENDED: Final = ("values", "exclusive")
+"""The groups of workloads whose clients compete for the same keys. They find races without any fault."""
 
 
 class Hunt(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -87,7 +90,8 @@ def hunted(hunt: Hunt, testbed: Testbed, config: RunConfig) -> Hunted:
     if not hunt.faults:
         others = sorted((test for test in plan.tests if test not in plan.short and not test.why_unfit), key=priority)
         of_suite = [] if config.exact else _promised([*plan.short, *others], plan)
-        return Hunted(plan, _promised([*swarm_tests(plan), *_without_faults(names)], plan), of_suite)
+        contended = [name for name in names if name in ranked(CONTENDED)] or names
+        return Hunted(plan, _promised([*swarm_tests(plan), *_without_faults(contended)], plan), of_suite)
 
     tests = [test for name in named_scenarios for test in _named(name, plan, testbed)]
     if len(named_scenarios) == len(hunt.faults):
@@ -138,7 +142,7 @@ def _named(name: str, plan: SuitePlan, testbed: Testbed) -> list[SuiteTest]:
 
 
 def _without_faults(names: Sequence[str]) -> list[SuiteTest]:
-    """Return a test without faults for each workload. A race between clients needs only a load that it suits."""
+    """Return a test without faults for each workload."""
     return [SuiteTest(Function.WORKLOAD, f"{name}-{NONE}", name, NONE) for name in names]
 
 

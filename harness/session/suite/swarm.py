@@ -32,16 +32,22 @@ from kingslayer.primitives.registry import facets_with
 
 SCENARIOS: Final = {
     SWARM: 6,
-    "crash-loop": 8,
+    "crash-loop": 12,
     "crashes-in-functions": 2,
     "crash-in-catch-up": 2,
     "long-absence": 1,
     "restarts-in-turn": 1,
 }
-"""The scenarios of swarm runs, each with its weight. All but the first were written for published bugs."""
+"""The scenarios of swarm runs, each with its weight. All but the first were written for published bugs.
+
+The weights count runs. One of `swarm` is much longer than one of `crash-loop`, and mostly has more nodes.
+"""
+WITHOUT_SCENARIO: Final = 4
+"""The weight of all tests without a scenario together. Only a hunt has them."""
 WORKLOADS: Final = {"watch": 8, "queue": 4, "lock": 3, "register": 3, "keyspace": 2}
 """The weights of workloads, if not 1. The first ones learn each revision, so they notice any write that is lost."""
 
+NONE: Final = "none"
 SIZES: Final = (1, 3, 3, 4, 5)
 CLIENTS: Final = (6, 6, 9, 20, 20, 60)
 RATES: Final = (100.0, 100.0, 100.0, 300.0, 300.0, 1000.0)
@@ -68,7 +74,7 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
         "concurrency": random.choice(QUEUEING_CLIENTS if expires else CLIENTS),
         "rate": random.choice(RATES),
         "op_timeout": random.choice(QUEUEING_TIMEOUTS_S if expires else TIMEOUTS_S),
-        "time_limit": length * RUN_S if test.scenario == SWARM else 2 * RUN_S,
+        "time_limit": _time_limit_s(test, length),
     }
     if facts:  # a scenario knows best which load reaches its situation
         of_scenario = {"op_timeout": facts.op_timeout, "time_limit": facts.suite_s}
@@ -96,6 +102,12 @@ def drawn_values(system: System, config: RunConfig, test: SuiteTest, length: int
     facets = {name: variety for name, variety in random.sample(varieties, len(varieties)) if name in workload.facets}
     values["facets"] = {name: variety for name, variety in facets.items() if name not in config.facets}
     return {key: value for key, value in values.items() if value}
+
+
+def _time_limit_s(test: SuiteTest, length: int) -> float:
+    if test.scenario == SWARM:
+        return length * RUN_S
+    return RUN_S if test.faults == NONE else 2 * RUN_S
 
 
 def _compatible(system: System, workload: str, drawn: Mapping[str, str], fixed: Mapping[str, str]) -> dict[str, str]:
