@@ -53,8 +53,9 @@ def test_each_side_needs_the_pivot_for_a_majority(count):
 def test_a_scenario_fits_a_quick_and_a_slow_system(name, failover_s):
     """Its delays stay within what their families allow."""
     scenario = shipped(name)
-    is_swarm = scenario.mix and scenario.mix.swarm  # each of its runs draws only some families
-    seeds = range(40) if is_swarm else [1]
+    mix = scenario.mix
+    draws_some_families = mix and (mix.swarm or mix.seconds / mix.interval_s < len(scenario.families()))
+    seeds = range(40) if draws_some_families else [1]
     kinds = {each.kind for seed in seeds for each in planned(name, time_limit_s=1, failover_s=failover_s, seed=seed)}
     assert kinds == {*scenario.families()}
 
@@ -75,6 +76,26 @@ def test_a_mix_has_only_what_is_possible_and_survived():
     assert dense.without(unmixed(frail, {"power": "no disks"})).families() == ["pause"]
     assert why_unfit(dense, frail, 3, ["register"], {"power": "no root"}) == ""
     assert why_unfit(dense, frail, 3, ["register"], {"power": "no root", "pause": "no signals"})
+
+
+@pytest.mark.parametrize("name", ["crash-loop", "crashes-in-functions"])
+def test_each_fault_of_a_crash_loop_is_an_episode_of_its_own(name):
+    """So it waits until the server serves again. The plan has about one in each second."""
+    steps = planned(name, count=1)
+    assert [step.episode for step in steps] == [*range(1, len(steps) + 1)]
+    assert 45 <= len(steps) <= 75
+
+
+def test_the_faults_of_a_run_come_during_one_activity():
+    """A fault that cannot come during it comes during the usual work, and never during a third one."""
+    pairs = set()
+    for seed in range(40):
+        steps = planned("crash-loop", count=1, seed=seed)
+        (of_crashes,) = {step.params["during"] for step in steps if step.kind == "crash-point"}
+        (of_disks,) = {step.params["during"] for step in steps if step.kind == "disk"}
+        pairs.add((of_crashes, of_disks))
+    shared = {(activity, activity) for activity in ("work", "defragment", "snapshot")}
+    assert pairs == shared | {("compact", "work"), ("start", "work")}
 
 
 def test_a_sweep_takes_each_combination_before_it_repeats_one():
@@ -102,6 +123,7 @@ def test_times_are_in_failovers():
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nsweep = { target = [] }\n', "sweep"),
         ('[[fault]]\nkind = "kill"\nat = 0\nlasts = 1\nfixed_end = true\n', "fixed_end"),
         (MIX + 'kind = "kill"', "lasts_s"),
+        (MIX.replace("[mix]", '[mix]\nduring = ["lunch"]', 1) + 'kind = "kill"\nlasts = [1, 2]', "lunch"),
         (MIX + 'kind = "flood"\nlasts = [1, 2]', "flood"),
         (MIX + 'kind = "kill"\nlasts = [1, 2]\nparams = { colour = 1 }', "[mix]"),
     ],
