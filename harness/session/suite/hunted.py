@@ -21,7 +21,7 @@ from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function, SuiteTest
 from kingslayer.harness.session.suite.plan import SuiteOptions, SuitePlan, plan_suite, swarm_tests
 from kingslayer.harness.session.suite.selection import priority
-from kingslayer.harness.session.suite.swarm import NONE
+from kingslayer.harness.session.suite.swarm import NONE, SCENARIOS
 from kingslayer.history.effects import OF_LOAD
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.nemesis.families.idle import IDLE
@@ -115,8 +115,11 @@ def hunted(hunt: Hunt, testbed: Testbed, config: RunConfig) -> Hunted:
 
 
 def _plan(hunt: Hunt, catalog: Catalog, config: RunConfig) -> SuitePlan:
+    # A hunt has the time for the scenarios that neither the suite nor swarm runs have.
+    by_name = [name for name in scenarios.FILES if not (scenarios.shipped(name).facts.suite or name in SCENARIOS)]
     options = SuiteOptions(
         RunDefaults(config, hunt.values.get("interval")),
+        selection=" ".join(by_name),
         has_own_state=not topology_of(catalog.system).is_stateless,
         draws_size="nodes" not in hunt.values,
     )
