@@ -7,7 +7,6 @@ import logging
 import sys
 import time
 from itertools import islice
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -17,11 +16,10 @@ from kingslayer.harness.bugs.shrink.cases import Case
 from kingslayer.harness.cli import findings
 from kingslayer.harness.cli.output import Console
 from kingslayer.harness.sandboxes.exact import emulator
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.session.pool import local_executor
-from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.text import progress
+from tests.harness.session.hunt.planned import chosen, hunt_of
 
 
 def test_a_real_failure_is_first_tried_on_a_cluster_that_suits_the_guest():
@@ -49,12 +47,12 @@ def test_shrink_refuses_a_folder_that_it_would_not_use(flags):
     assert CliRunner().invoke(findings.shrink, ["store/latest", *flags]).exit_code == 2
 
 
-def test_an_exact_hunt_draws_no_run_that_is_too_large(tmp_path):
+@pytest.mark.parametrize("faults", [("kill",), ()])
+def test_an_exact_hunt_draws_no_run_that_is_too_large(faults):
     """What the user gives stays."""
 
     def sizes(**values):
-        hunt_plan = HuntPlan(Hunt("etcd", ("register",), ("kill",), {"exact": True, **values}), ExecutorConfig(1))
-        runs = [hunt_plan.nth_run(1, number, Path(tmp_path)).config for number in range(20)]
+        runs = chosen(hunt_of("etcd", ("register",), faults, exact=True, **values), 20)
         return max(each.nodes for each in runs), max(each.rate for each in runs)
 
     assert (sizes(), sizes(nodes=5, rate=300.0)) == ((3, 100), (5, 300))

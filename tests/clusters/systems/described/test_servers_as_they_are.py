@@ -6,7 +6,6 @@ import asyncio
 from functools import partial
 
 import pytest
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 
 from kingslayer import workloads
 from kingslayer.api.errors import ClientError, ContractError, Definite, UsageError
@@ -21,8 +20,9 @@ from kingslayer.harness.cluster.trial import facets
 from kingslayer.harness.cluster.trial.calls import TrialCalls
 from kingslayer.harness.cluster.trial.following import Following
 from kingslayer.harness.cluster.trial.run import try_facet
-from kingslayer.harness.session.pool.place import ExecutorConfig
+from kingslayer.harness.run.observer import Quiet
 from tests.clusters.systems.described.described import NODES, described
+from tests.harness.session.hunt.planned import chosen, hunt_of
 from tests.harness.silent import Silent
 from tests.support.real.stand_in import BY_VALUE, BY_VERSION, CLIENT, LOG, NO_CAS, QUEUE, StandIn
 
@@ -193,11 +193,11 @@ def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
 def test_a_hunt_chooses_no_cluster_that_is_too_small(top, start, sizes, tmp_path):
     """A command with {others} gets three nodes at least, and only the faults in `survives` are chosen."""
     described(tmp_path, f"{top}\nsurvives = ['kill']\n[server]\nstart = '{start}'\nready = 1\n{CLIENT}{NO_CAS}")
-    hunt_plan = HuntPlan(Hunt(str(tmp_path / "kingslayer.toml")), ExecutorConfig(1))
-    assert (hunt_plan.workloads, hunt_plan.families) == (["register"], ["kill", "none"])
-    assert {hunt_plan.nth_run(10078, number, tmp_path).config.nodes for number in range(12)} <= sizes
-    hunt_plan.follows_suite = False
-    assert {hunt_plan.nth_run(10078, number, tmp_path).config.nodes for number in range(12)} == sizes
+    configs = chosen(hunt_of(str(tmp_path / "kingslayer.toml")), 40)
+    schedules = [testbeds.Testbed.find(config).prepare(config, Quiet()).schedule for config in configs]
+    assert {config.workload for config in configs} == {"register"}
+    assert {step.kind for schedule in schedules for step in schedule.steps} == {"kill"}
+    assert {config.nodes for config in configs} == sizes
 
 
 @pytest.mark.parametrize(("top", "facts"), [("nodes_min = 4", [4, 3]), ("survives = ['kil']", ["kil", "kill"])])

@@ -1,44 +1,35 @@
-"""Hunts: what they choose, how they group findings, how they resume, and the tests with which they end."""
+"""Hunts: how they group findings, how they resume, and the tests with which they end."""
 
-import dataclasses
 import json
 import subprocess
 import sys
-from itertools import chain, pairwise, repeat
+from itertools import chain, repeat
 from pathlib import Path
-from random import Random
 
 import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from kingslayer import workloads
-from kingslayer.api.errors import ClusterError, ContractError, UsageError
+from kingslayer.api.errors import ClusterError, UsageError
 from kingslayer.harness.bugs.shrink.run import Shrunk
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.cluster.registry import find_system
-from kingslayer.harness.session import batch
-from kingslayer.harness.session.hunt import run
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
+from kingslayer.harness.session import budget, new_bugs
+from kingslayer.harness.session.hunt import run_hunt
 from kingslayer.harness.session.journal import RunJournal
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.headroom import Headroom, MachineLoad, look
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.harness.session.pool.place import ExecutorConfig
-from kingslayer.harness.session.suite.swarm import draw_faults, swarm
+from kingslayer.harness.session.suite.hunted import Hunt
 from kingslayer.harness.session.unshrunk import Tried, groups
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Anomaly, Circumstances, Summary
-from kingslayer.nemesis import FAMILIES, scenarios
-from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
 from kingslayer.options.config import RunConfig
-from tests.source import ROOT
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow
 
 LATEST = Path("store/latest-night")
-OF_PAUSES = [name for name in scenarios.FILES if scenarios.shipped(name).families() == ["pause"]]
 
 
 @pytest.fixture(autouse=True)
@@ -46,14 +37,7 @@ def folder(tmp_path, monkeypatch):
     """An empty working folder, and a clock by which each run takes one second."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes))
-    monkeypatch.setattr(batch, "median", lambda seconds: 0)  # of the real lengths of runs
-
-
-def chosen(hunt, count, *, follows_suite=False):
-    """Return the first runs of a hunt; by default only its swarm runs."""
-    hunt_plan = HuntPlan(hunt, ExecutorConfig(1))
-    hunt_plan.follows_suite &= follows_suite
-    return [hunt_plan.nth_run(1, number, Path()).config for number in range(count)]
+    monkeypatch.setattr(budget, "median", lambda seconds: 0)  # of the real lengths of runs
 
 
 NO_BOOT = Summary.of_problem(Problem(Cause.BOOT_FAILED, "n1 did not start"))
@@ -84,175 +68,17 @@ def answer(monkeypatch, *results):
     return configs
 
 
-def hunt(seconds, *workloads):
+def hunt(seconds, *workloads, faults=()):
     """Hunt in the system memory."""
     files = {"to": Path("regressions"), "known_file": Path("known.toml")}
-    return run.run_hunt(
-        Hunt("memory", workloads, values={"seed": 0}),
+    return run_hunt(
+        Hunt("memory", workloads, faults, {"seed": 0}),
         seconds,
         Path("store"),
         print,
         executor=ExecutorConfig(1),
         **files,
     )
-
-
-def test_all_workloads_scenarios_and_families_have_their_turn():
-    """Some faults overlap and some wait for a moment. What the user has given holds, and the seed decides the rest."""
-    given = Hunt("coordinator", values={"backend": "simulated", "rate": 7.0, "options": {"entries": "200"}})
-    configs, hunt_plan = chosen(given, 300), HuntPlan(given, ExecutorConfig(1))
-    swarms = [plan_run(each) for each in configs if each.schedule]
-    assert {each.workload for each in configs} == {*hunt_plan.workloads}
-    assert {name for each in configs if not each.schedule for name in each.nemesis} == {*hunt_plan.scenarios}
-    assert {"blackout", "split-votes", "wrong-clocks"} <= {*hunt_plan.scenarios}
-    assert {name for each in swarms for name in families_of(each)} == {*hunt_plan.families} - {"none"}
-    assert {"partition", "power", "membership"} <= {*hunt_plan.families}
-    assert "damage" not in hunt_plan.families
-    assert {"settled", "became leader"} <= {step.when.moment for each in swarms for step in each.steps if step.when}
-    timed = [[step for step in each.steps if not step.when] for each in swarms]
-    assert any(one.stop_s > other.start_s for steps in timed for one, other in pairwise(steps))
-    assert {(each.rate, each.options["entries"]) for each in configs} == {(7, "200")}
-    assert {each.nodes for each in configs} == {1, 3, 4, 5}
-    assert chosen(given, 3) == configs[:3]
-
-
-@pytest.mark.parametrize(
-    ("faults", "values", "played", "families"),
-    [
-        (("blackout",), {}, ["blackout"], []),
-        (("pause",), {}, OF_PAUSES, ["pause"]),
-        (("pause", "blackout"), {}, ["blackout", *OF_PAUSES], ["pause"]),
-        (("pause",), {"nodes": 1}, ["leases-under-pauses"], ["pause"]),
-        (("partition",), {"nodes": 2}, ["even-split", "leader-in-minority"], ["partition"]),
-        (("mine.toml",), {}, ["mine.toml"], []),
-    ],
-)
-def test_named_faults_decide_the_scenarios(faults, values, played, families):
-    """A hunt has those that are named, and those that need only the named families and fit its nodes."""
-    Path("mine.toml").write_text(scenarios.FILES["blackout"].read_text())
-    given = Hunt("coordinator", ("lease", "watch"), faults, {"backend": "simulated", **values})
-    hunt_plan = HuntPlan(given, ExecutorConfig(1))
-    assert ([*hunt_plan.scenarios], hunt_plan.families) == (played, families)
-    assert {name for each in chosen(given, 20) for name in each.nemesis} == {*played, *families}
-
-
-def test_every_other_run_follows_the_plan_of_the_suite():
-    """So a hunt has the suite's conditions, and then goes on to further ones. It keeps to the faults that it names."""
-    given = Hunt("coordinator", ("register",), values={"backend": "simulated", "rate": 7.0})
-    configs = chosen(given, 80, follows_suite=True)
-    planned = {(*config.nemesis, config.options["conditions"][:3]) for config in configs[::2]}
-    assert {("large-log", "yes"), ("leader-under-fire", "yes"), ("leader-under-fire", "few")} <= planned
-    assert [(config.seed, config.rate) for config in configs] == [(seed, 7) for seed in range(1, 81)]
-    assert not any("conditions" in config.options for config in configs[1::2])
-
-    named = replace(given, faults=("kill",))
-    assert chosen(named, 6, follows_suite=True) == chosen(named, 6)
-
-
-def test_the_swarm_has_a_head_start_on_a_system_that_it_has_recipes_for(monkeypatch):
-    """The first runs are those of a hunt without the suite's plan. That plan then begins with its first test."""
-    given = Hunt("coordinator", ("register",), values={"backend": "simulated"})
-    first_of_plan = chosen(given, 1, follows_suite=True)[0]
-    aimed = replace(swarm(), head_start=3, regressions=[swarm().regressions[0] | {"bugs": ["Coordinator 1"]}])
-    monkeypatch.setattr("kingslayer.harness.session.hunt.plan.swarm", lambda: aimed)
-
-    configs = chosen(given, 7, follows_suite=True)
-    assert configs[:3] == chosen(given, 3)
-    assert ["conditions" in config.options for config in configs[3:]] == [True, False, True, False]
-    assert (configs[3].nemesis, configs[3].seed) == (first_of_plan.nemesis, 4)
-
-
-def test_a_scenario_gets_its_workloads_and_small_settings():
-    """A scenario in a hunt keeps its own timeout, and has enough nodes."""
-    configs = chosen(Hunt("coordinator", faults=("voter-restarts",), values={"backend": "simulated"}), 20)
-    assert {each.workload for each in configs} <= {*scenarios.shipped("voter-restarts").facts.first_choices()}
-    assert {each.options["entries"] for each in configs} == {"10", "20"}
-    assert {each.op_timeout_s for each in configs} == {RunConfig(system="").op_timeout_s}
-    assert {each.nodes for each in configs} == {3, 4, 5}
-
-
-def test_each_regression_names_its_bugs_and_only_what_exists():
-    """A misspelt name would silently never have its turn."""
-    recipes = [swarm().general.but(each) for each in swarm().regressions]
-    assert all(each.bugs and each.faults for each in recipes)
-    assert {name for each in recipes for name in each.faults} <= {*FAMILIES}
-    names = {name for each in recipes for name in each.workloads} | ({*swarm().turns} - {*FAMILIES, *scenarios.FILES})
-    assert all(workloads.find(name) for name in names)
-
-
-def test_a_regression_gives_a_run_its_settings_and_parameters():
-    """One node is cut off for long, with the shortest log."""
-    configs = chosen(Hunt("coordinator", ("watch",), ("partition",), {"backend": "simulated"}), 10)
-    lag = next(each for each in configs if each.rate == 900)
-    (step,) = plan_run(lag).steps
-    assert (step.kind, step.params["shape"], lag.options["entries"]) == ("partition", "one", "20")
-    assert step.stop_s - step.start_s > lag.time_limit_s / 3
-
-
-@pytest.mark.parametrize(
-    ("work", "others"), [("defragment", ()), ("compact", ("disk",)), ("start", ("disk", "function-point"))]
-)
-def test_the_failpoints_of_a_run_are_in_one_work(work, others):
-    """Those that cannot come during it come during the usual work, and never during a third one."""
-    names, config = ("crash-point", "function-point", "disk"), RunConfig(system="etcd", nodes=1, interval_s=1)
-    recipe = swarm().general.but({"during": [work], "families": [9]})
-    steps = draw_faults(recipe, "disk", names, config, Random(1)).steps
-    wanted = {(name, "work" if name in others else work) for name in names}
-    assert {(step.kind, step.params["during"]) for step in steps} == wanted
-
-
-def state_facts(monkeypatch, **facts):
-    memory = find_system("memory")
-    monkeypatch.setattr(memory, "info", dataclasses.replace(memory.info, **facts))
-
-
-def test_the_leader_is_away_for_longer_than_a_failover_takes(monkeypatch):
-    """A system that names the faults that it survives gets no others, unless the user asks."""
-    state_facts(monkeypatch, failover_s=30, survives=("pause",))
-    steps = [step for each in chosen(Hunt("memory"), 80) if each.schedule for step in plan_run(each).steps]
-    assert {step.kind for step in steps} == {"pause"}
-    assert "leader" in {step.params["target"] for step in steps if step.stop_s - step.start_s > 30}
-    assert HuntPlan(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).families == ["kill"]
-
-
-@pytest.mark.parametrize(("member", "value"), [("failover_s", "30 s"), ("survives", "pause"), ("survives", ["nap"])])
-def test_a_wrong_member_of_a_system_is_named(monkeypatch, member, value):
-    """A wrong fact is the system's mistake, and no run begins."""
-    state_facts(monkeypatch, **{member: value})
-    with pytest.raises(ContractError, match=member):
-        HuntPlan(Hunt("memory"), ExecutorConfig(1))
-
-
-@pytest.mark.netns
-def test_catch_ups_are_repeated_on_three_nodes():
-    """The log is short, and watches outlast the pause."""
-    configs = chosen(Hunt("coordinator", ("watch",), ("lag",), {"backend": "netns"}), 2)
-    config = next(each for each in configs if "watches" in each.options)
-    assert (config.nodes, config.options) == (3, {"watches": "long", "entries": "20"})
-    assert [step.kind for step in plan_run(config).steps] == ["lag"] * 19
-
-
-@pytest.mark.netns
-def test_only_what_is_promised_is_chosen():
-    """NATS flushes if it can, and has no power failure if it cannot. Redis has no failover, unless the user asks."""
-    values = {"backend": "netns"}
-    new, old, redis = (
-        HuntPlan(Hunt(name, values=values), ExecutorConfig(1))
-        for name in ("nats:2.15.1", "nats:2.9.10", "redis:7.0.15")
-    )
-    configs = [new.nth_run(1, number, Path()).config for number in range(6)]
-    assert {(each.options["fsync"], "reads" in each.options) for each in configs} == {("on", False)}
-    assert {"log", "queue"} <= {*new.workloads} - {*redis.workloads}
-    assert "power" not in (*new.left_out, *old.families)
-    assert {"partition", "kill", "pause"} <= {*redis.left_out} - {*redis.families}
-    assert HuntPlan(Hunt("redis:7.0.15", faults=("kill",), values=values), ExecutorConfig(1)).families == ["kill"]
-
-
-@pytest.mark.netns
-def test_a_described_system_can_be_hunted():
-    """A described system gets the workloads of its facets, and no option of the hunt's."""
-    described = Hunt(str(ROOT / "examples/described/kingslayer.toml"), values={"backend": "netns"})
-    assert all({*each.options} <= {*workloads.find(each.workload)({}).options} for each in chosen(described, 9))
 
 
 def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
@@ -265,7 +91,7 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
         kinds.append(kind.kinds[0])
         return Shrunk(["often"], Path(f"{kind.kinds[0]}.py"), is_stopped=len(kinds) == 2)
 
-    monkeypatch.setattr(batch, "shrink", shrink)
+    monkeypatch.setattr(new_bugs, "shrink", shrink)
     assert not hunt(10, "register").is_finished
     results = hunt(10, "register")
     assert (len(configs), kinds) == (9, ["stuck", "stale read", "stale read"])  # the rare one comes first
@@ -279,7 +105,7 @@ def test_findings_are_grouped_and_each_group_is_tried_once(monkeypatch):
 def test_a_known_panic_hides_no_other(monkeypatch):
     """Each place is a finding with a test of its own. `triage` writes entries that are as precise."""
     answer(monkeypatch, "panic@defrag", "panic@defrag,panic@compact", "panic@apply,stuck", "valid")
-    monkeypatch.setattr(batch, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
+    monkeypatch.setattr(new_bugs, "shrink", lambda *_, **__: Shrunk(["often"], Path("test.py")))
     Path("known.toml").write_text('[[finding]]\nsystem = "memory"\nversion = "1"\nkind = "panic"\nlogged = "defrag"')
     results = hunt(8)
     assert [(each.logged, each.hits) for each in results.known] == [("defrag", 4)]
@@ -317,9 +143,9 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
         spent_s.append(60 * minutes)
         return Shrunk(["often"], Path("test.py"))
 
-    monkeypatch.setattr(batch, "shrink", shrink)
+    monkeypatch.setattr(new_bugs, "shrink", shrink)
     monkeypatch.setattr(RunJournal, "now_s", lambda journal: len(journal.outcomes) + sum(spent_s))
-    monkeypatch.setattr(batch.Batch, "run_s", lambda _: 2)  # a bug gets the time of four runs
+    monkeypatch.setattr(budget.Budget, "run_s", lambda _: 2)  # a bug gets the time of four runs
     results = hunt(100, "register")
     assert (sum(results.verdicts.values()), spent_s) == (88, [8, 4])
     assert [bool(each.test) for each in results.tried] == [True, True, False]
@@ -355,24 +181,24 @@ def test_a_hunt_resumes(monkeypatch):
     before = answer(monkeypatch, "valid", "valid", "valid!")
     assert hunt(5).exit_code == 130
     after = answer(monkeypatch, "valid")
-    assert (hunt(5).exit_code, after[0], [each.seed for each in after]) == (0, before[2], [2, 3, 4])
+    assert (hunt(5).exit_code, after[0], len(after)) == (0, before[2], 3)
+    assert not [config for config in after if config in before[:2]]
 
 
-def test_a_family_that_the_servers_refuse_is_dropped():
-    """The family stays if the user has asked for it."""
-    hunt_plan = HuntPlan(Hunt("memory"), ExecutorConfig(1))
-    refused = Outcome(hunt_plan.base, NO_KILL, is_refused=True)
-    hunt_plan.learn(refused)
-    assert hunt_plan.families == ["partition", "pause", "rolling-restart", "none"]
+def test_a_family_that_the_user_has_named_must_be_possible(monkeypatch):
+    """Only the running servers may show that it is not."""
+    answer(monkeypatch, "refused")
     with pytest.raises(UsageError) as caught:
-        HuntPlan(Hunt("memory", faults=("kill",)), ExecutorConfig(1)).learn(refused)
+        hunt(5, faults=("kill",))
     assert gives(caught.value.message, "kill", "memory")
 
 
 def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, capsys):
     """The user reads why the family is left out."""
-    answer(monkeypatch, "refused", "valid", "valid", "valid")
-    assert hunt(3).verdicts == {"valid": 3}
+    configs = answer(monkeypatch, "refused", *["valid"] * 19)
+    results = hunt(20)
+    assert (results.verdicts, results.exit_code) == ({"valid": 19}, 0)
+    assert configs[0].nemesis not in [config.nemesis for config in configs[1:]]
     assert "  no kill with memory: no\n" in capsys.readouterr().out
 
 

@@ -102,8 +102,11 @@ def test_a_search_goes_on_where_it_stopped(stale, tmp_path, monkeypatch):
     )
     searches = Searches(tmp_path, ExecutorConfig(1), "simulated", 0)
 
-    def seeds(*limits):
-        return [each.config.seed for each in searches.search(ROW, "1", *limits)]
+    def seeds(minutes):
+        return [each.config.seed for each in searches.search(ROW, "1", minutes)]
 
-    assert [seeds(0), seeds(1), seeds(1.5)] == [[], [0, 1], [0, 1, 2]]
-    assert [seeds(1), seeds(0)] == [[0, 1], [0, 1, 2]]
+    assert seeds(0) == []
+    first = seeds(1)
+    resumed = seeds(1.5)
+    assert (len(first), len({*resumed}), resumed[:2]) == (2, 3, first)
+    assert [seeds(1), seeds(0)] == [first, resumed]
