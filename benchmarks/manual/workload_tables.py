@@ -6,7 +6,7 @@ from itertools import groupby
 
 from benchmarks.manual.texts import MissingText, codes, prose, table
 from kingslayer import workloads
-from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.api.optional_parts import OPTIONAL_PARTS
 from kingslayer.primitives.registry import promise_table
 from kingslayer.workloads.option_texts import OPTION_TEXTS
 from kingslayer.workloads.workload import Workload
@@ -63,8 +63,8 @@ def promises() -> str:
 def further_promises() -> str:
     """Return the table of the promises that a description can add to a facet."""
     facets: dict[tuple[str, str], list[str]] = {}
-    for facet, primitive in BUILT_IN.items():
-        for name, sentence in primitive.further_promises.items():
+    for facet, optional in OPTIONAL_PARTS.items():
+        for name, sentence in optional.further_promises.items():
             facets.setdefault((name, sentence), []).append(facet)
     rows = [(f"`{name}`", codes(owners), sentence) for (name, sentence), owners in facets.items()]
     return table(("in `promises`", "facets", "the service promises that"), rows)
