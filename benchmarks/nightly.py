@@ -14,7 +14,7 @@ from contextlib import chdir
 from pathlib import Path
 
 from kingslayer.harness.bugs.cases import mark_known, read_case
-from kingslayer.harness.session.journal import RUNS
+from kingslayer.harness.run.store import RUNS
 from kingslayer.harness.session.record import read_record
 from kingslayer.harness.session.result import result_of
 from tests.addons.dask.dask_fleet import loopback

@@ -6,7 +6,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from kingslayer.harness.session.sources.rows import run_night
+from kingslayer.harness.session.night import run_night
 from tests.addons.dask.dask_fleet import fleet
 
 REAL = True

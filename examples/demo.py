@@ -13,11 +13,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Column, Table
 
-from kingslayer import HarnessError, RunConfig
-from kingslayer.harness.cluster.testbeds import Testbed
-from kingslayer.harness.session.record import LATEST, read_record
-from kingslayer.harness.session.result import result_of
-from kingslayer.harness.session.views.page import page_of
+from kingslayer import HarnessError, RunConfig, check_run, find_system, results_page
 
 TESTS = [
     f"kingslayer.workloads.suite::test_scenario[leader-under-fire-{workload}]"
@@ -25,7 +21,7 @@ TESTS = [
 ]
 # These three episodes have each of the four basic faults, in half of the suite's time.
 OPTIONS = ["--cluster=5", "--cluster-option=conditions=minority/paused/killed+ahead"]
-LATEST_SESSION = Path("store", LATEST)
+LATEST_SESSION = Path("store/latest-session")
 
 
 def run(system, *options):
@@ -44,7 +40,7 @@ def print_grid(folder):
     """Print the rows of the page's grid that have evidence or an anomaly."""
     console = Console(width=None if sys.stdout.isatty() else 120, markup=False)
     print("\nHow often each promise held under each fault:")
-    for grid in page_of(folder, result_of(read_record(folder))).promises.values():
+    for grid in results_page(folder).promises.values():
         for primitive, rows in grid.groups.items():
             table = Table(primitive, *(Column(fault, justify="right") for fault in grid.columns[primitive]), box=None)
             for row in rows:
@@ -58,12 +54,13 @@ def print_grid(folder):
 
 def main():
     try:
-        etcd = Testbed.find(RunConfig(system="etcd")).system
+        check_run(RunConfig(system="etcd"))
     except HarnessError as error:
         print("This machine cannot start real nodes yet, so the demo simulates kingslayer's own Raft service.\n")
         code = run("coordinator", "--cluster-backend=simulated")
         print(f"\nThese nodes were simulated. To get real ones, fix this and run `make demo` again:\n{error}")
         return code
+    etcd = find_system("etcd")()
     try:
         found = etcd.obtainable()
         _ = found.installed

@@ -165,7 +165,7 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Col
     if not file_path.name.endswith(".case.toml") or file_path.name.startswith("."):
         return None
     from kingslayer.harness.plugin.regressions import CaseFile
-    from kingslayer.harness.session.journal import RUNS
+    from kingslayer.harness.run.store import RUNS
 
     # A case that a session has left in the store is no test of the project, unless the command names it.
     is_named = parent.session.isinitpath(file_path) or parent.session.isinitpath(file_path.parent)

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from kingslayer.options.config import RunRecord
 
 HISTORY: Final = "history.jsonl"
+RUNS: Final = "runs.jsonl"
+"""The journal in the folder of a session."""
 RUN: Final = "run.json"
 VERDICT: Final = "verdict.json"
 SCHEDULE: Final = "schedule.json"

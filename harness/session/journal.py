@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from kingslayer.api.errors import ClusterError, HistoryError, UsageError
 from kingslayer.harness.request import Request
 from kingslayer.harness.run import stored_paths
-from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.run.store import RUNS, RunFolder
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.history.verdict import Summary
 from kingslayer.migrations.format_version import decoded, stamped
@@ -29,7 +29,6 @@ NIGHT: Final = "night-"
 LATEST: Final = "latest-night"
 UNFINISHED: Final = "unfinished.json"
 """The marker file of a session that can be resumed. It is deleted when the session finishes."""
-RUNS: Final = "runs.jsonl"
 
 
 class _Start(msgspec.Struct):
@@ -73,7 +72,8 @@ def lines_in(data: bytes, folder: Path) -> list[JournalLine]:
 
 def key_of(config: RunConfig) -> bytes:
     """Return a hashable key of a run. It ignores `trial_facets`, which only adds a check of the description."""
-    return msgspec.json.encode(replace(config, trial_facets=()), order="sorted")
+    as_stored = msgspec.json.decode(msgspec.json.encode(config), type=RunConfig)  # in which 1 has become 1.0
+    return msgspec.json.encode(replace(as_stored, trial_facets=()), order="sorted")
 
 
 class RunJournal:

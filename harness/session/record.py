@@ -19,8 +19,8 @@ from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.bugs.replay.repetition import CaseResult, Repetition
 from kingslayer.harness.bugs.sightings import BugSighting
 from kingslayer.harness.run import stored_paths
-from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.session.journal import RUNS, JournalLine, in_store, lines_in
+from kingslayer.harness.run.store import RUNS, RunFolder
+from kingslayer.harness.session.journal import JournalLine, in_store, lines_in
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.unshrunk import CASES, Tried
 from kingslayer.harness.session.written_cases import WrittenCase, written_in

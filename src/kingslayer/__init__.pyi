@@ -79,6 +79,7 @@ from kingslayer.harness.cluster.experiment.api import TimedOut as TimedOut
 from kingslayer.harness.cluster.experiment.pending import Pending as Pending
 from kingslayer.harness.cluster.registry import find_system as find_system
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
+from kingslayer.harness.cluster.testbeds import check_run as check_run
 from kingslayer.harness.cluster.testbeds import run as run
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
@@ -87,6 +88,7 @@ from kingslayer.harness.run.observer import Progress as Progress
 from kingslayer.harness.run.observer import Result as Result
 from kingslayer.harness.run.own_checks import RecordedFault as RecordedFault
 from kingslayer.harness.run.own_checks import Recording as Recording
+from kingslayer.harness.session.views.files import results_page as results_page
 from kingslayer.history.causes import Cause as Cause
 from kingslayer.history.history import History as History
 from kingslayer.history.history import HistoryWarning as HistoryWarning

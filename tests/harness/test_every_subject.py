@@ -22,10 +22,10 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
+from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.harness.session.pool.pool import RunPool
-from kingslayer.harness.session.sources.rows import run_night
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis import FAMILIES, Family, family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states

@@ -13,7 +13,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.harness.bugs.cases import read_case
 from kingslayer.harness.cli import run
 from kingslayer.harness.cluster.configure import read_options
-from kingslayer.harness.session.sources.night_file import Night, series_of
+from kingslayer.harness.session.sources.night_file import NightFile, series_of
 from kingslayer.options.config import OPTIONS, RunConfig
 from tests.regression_cases import written
 
@@ -35,7 +35,7 @@ def test_commands_have_every_flag(command: click.Command, lacks: set[str]) -> No
 def test_a_night_means_what_the_flags_mean() -> None:
     """A night's run also has the default interval of the workload."""
     table = {"systems": ["memory"], "workloads": ["lock"], "faults": ["none"], **VALUES}
-    (series,) = series_of(Night(runs=(table,)), Path("night.toml"))
+    (series,) = series_of(NightFile(runs=(table,)), Path("night.toml"))
     assert series.config == CONFIG
 
 

@@ -143,12 +143,12 @@ def words():
     from kingslayer.clusters.systems import SYSTEMS
     from kingslayer.harness.bugs import known
     from kingslayer.harness.cli.main import cli
-    from kingslayer.harness.session import findings as results
+    from kingslayer.harness.session import findings
     from kingslayer.harness.session.sources import night_file as plan
     from kingslayer.options.config import RunRecord
 
     files = {"run": RunRecord, "event": kingslayer.Op, "verdict": kingslayer.Summary, "schedule": kingslayer.Schedule}
-    files |= {"night": plan.Night, "known": known.Known, "results": results.Results}
+    files |= {"night": plan.NightFile, "known": known.Known, "results": findings.Findings}
     choices = {
         "system": SYSTEMS,
         "workload": workloads.WORKLOADS,

@@ -12,7 +12,7 @@ from kingslayer.addons.maelstrom.options import Options
 from kingslayer.api.system_info import info_of
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.cluster.registry import find_system
-from kingslayer.harness.session.sources.night_file import Night
+from kingslayer.harness.session.sources.night_file import NightFile
 from tests.source import ROOT
 
 LISTED_ELSEWHERE = {"bug"}
@@ -80,7 +80,7 @@ def defaults_of(struct: type[msgspec.Struct]) -> dict[str, object]:
     ("page", "heading", "column", "defaults"),
     [
         ("addons/maelstrom.md", "Flags", 1, defaults_of(Options)),
-        ("reference/hunts.md", "The file", 2, defaults_of(Night)),
+        ("reference/hunts.md", "The file", 2, defaults_of(NightFile)),
     ],
     ids=["maelstrom", "night"],
 )

@@ -21,9 +21,8 @@ from kingslayer.clusters.packages.shipment import ENTRY_BYTES_MAX, is_of_build
 from kingslayer.clusters.systems import SYSTEMS
 from kingslayer.harness.bugs import cases
 from kingslayer.harness.cluster.registry import find_system
-from kingslayer.harness.run.store import HISTORY
+from kingslayer.harness.run.store import HISTORY, RUNS
 from kingslayer.harness.session.builds.inputs import CODE, WORD, BuildInputs
-from kingslayer.harness.session.journal import RUNS
 from kingslayer.options.config import CLUSTER, RunConfig
 
 FILES_MAX: Final = 20_000

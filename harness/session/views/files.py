@@ -15,6 +15,7 @@ from kingslayer.harness.session.views.markdown import markdown
 from kingslayer.harness.session.views.page import page_of
 from kingslayer.harness.session.views.phrases import CHAT_ITEMS_MAX
 from kingslayer.harness.session.views.terminal import night_lines
+from kingslayer.reports.results import ResultsPage
 from kingslayer.text.quoting import chat_line
 
 JSON: Final = "results.json"
@@ -42,6 +43,15 @@ def write_campaign_page(store: Path, result: SessionResult) -> Path:
     """Write a campaign's page once more at the top of the store, where scripts look for it. Return its path."""
     name = f"campaign-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]  # cut to milliseconds
     return RunFolder(store).write(f"{name}.html", page_of(store, result).html())
+
+
+def results_page(folder: str | Path) -> ResultsPage:
+    """Return as data the page of the pytest session in a folder, such as store/latest-session.
+
+    Raises:
+        HistoryError: its record is missing or damaged.
+    """
+    return page_of(Path(folder), result_of(read_record(Path(folder))))
 
 
 def report(paths: Sequence[Path], target: Path | None, warn: Callable[[str], None]) -> Path:

@@ -18,8 +18,8 @@ from kingslayer.coordinator.machine.tasks import TaskTable
 from kingslayer.harness.bugs.cases import read_case
 from kingslayer.harness.bugs.known import Known, add_known, read_known
 from kingslayer.harness.run.signals import deadline
-from kingslayer.harness.session.findings import Results
-from kingslayer.harness.session.sources.night_file import Night, read_toml
+from kingslayer.harness.session.record import RecordedTest
+from kingslayer.harness.session.sources.night_file import NightFile, read_toml
 from kingslayer.harness.session.views import files as formats
 from kingslayer.history.history import History
 from kingslayer.history.verdict import Verdict
@@ -29,6 +29,7 @@ from kingslayer.options import limits
 from kingslayer.reports.text import explain
 from kingslayer.text import progress
 from kingslayer.text.terminal import say
+from tests.harness.session.records import night_of
 from tests.wording import gives
 
 NODES = ["n1", "n2", "n3"]
@@ -44,7 +45,7 @@ def history(folder, *events):
 
 def test_a_night_and_its_known_findings_are_read_as_windows_saves_them(tmp_path):
     """A night may be UTF-16, and triage adds any text to a file with a byte-order mark."""
-    assert read_toml(SETTINGS / "night-utf16.toml", Night).minutes == 30
+    assert read_toml(SETTINGS / "night-utf16.toml", NightFile).minutes == 30
     path = Path(shutil.copy(SETTINGS / "known-with-bom.toml", tmp_path))
     add_known(path, known := Known("own:Own", "1.0\u00a0beta\x1b", "stale read"))
     assert [entry.title for entry in read_known(path)] == ["etcd 3.5.1: missed change", known.title]
@@ -52,8 +53,7 @@ def test_a_night_and_its_known_findings_are_read_as_windows_saves_them(tmp_path)
 
 def test_the_chat_text_of_a_night_calls_nobody(tmp_path):
     """Text from a version stays in its line of summary.txt, and is no mention."""
-    nothing = dict.fromkeys(Results.__struct_fields__, ()) | {"minutes": 1.0, "verdicts": {}, "known_file": ""}
-    formats.write(tmp_path, Results(**nothing | {"untested": ["own 1\n@here <!channel>"]}), [])
+    formats.write(tmp_path, night_of(tests=(RecordedTest("own 1\n@here <!channel>", "not run"),)))
     text = (tmp_path / "summary.txt").read_text()
     assert (text.count("\n"), "@" in text, "<" in text) == (2, False, False)
 

@@ -81,15 +81,14 @@ def test_a_bug_that_no_test_reports_fails_the_session(pytester):
     """The run is in the journal, as one is that has started ahead of a test which a fixture then skips."""
     pytester.makeconftest("""
         import pytest
-        from kingslayer.harness.plugin.shipped import RunShipped
+        from kingslayer.harness.plugin.suite_tests import SuiteTests
 
         @pytest.fixture(autouse=True)
         def skip_after_the_run(monkeypatch):
-            def run_and_skip(runner, config, execute, replay):
-                execute(config)
+            def skip(*_, **__):
                 pytest.skip("not today")
 
-            monkeypatch.setattr(RunShipped, "_run", run_and_skip)
+            monkeypatch.setattr(SuiteTests, "hand_in", skip)
     """)
     result = pytester.runpytest(*MEMORY, BUG, "--pyargs", REGISTER, "--junitxml=junit.xml")
     assert result.ret == pytest.ExitCode.TESTS_FAILED

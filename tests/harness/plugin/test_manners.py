@@ -4,15 +4,17 @@ import json
 import signal
 import subprocess
 import sys
+from types import SimpleNamespace
 from xml.etree import ElementTree
 
 import pytest
-from kingslayer.harness.plugin.pacing import Pacing
 
 from kingslayer.harness.cluster.judging import reached
+from kingslayer.harness.plugin import handed_in
+from kingslayer.harness.plugin.suite_tests import SuiteTests
 from kingslayer.harness.session.suite.mixes import CORE_FAMILIES
 from kingslayer.harness.session.suite.selection import BEST_FIRST
-from kingslayer.harness.session.views.messages import runs_of
+from kingslayer.harness.session.views.junit import properties
 from kingslayer.nemesis import scenarios
 from kingslayer.workloads import WORKLOADS
 from tests.core_workloads import CORE_WORKLOADS
@@ -34,7 +36,8 @@ UNIT = "def test_unit(): pass"
 def runs(result):
     """Return the runs of a session that ran in this process."""
     reports = result.reprec.getreports("pytest_runtest_logreport")
-    return [run for report in reports if report.when == "call" for run in runs_of(report.user_properties)]
+    found = (run for report in reports if report.when == "call" for run in handed_in.of_report(report).runs)
+    return [SimpleNamespace(**{name.partition(".")[2]: value for name, value in properties(run)}) for run in found]
 
 
 def collected(pytester, *options):
@@ -145,17 +148,11 @@ def test_a_strict_session_passes_no_valid_run_without_a_situation(pytester, monk
 
 def late_after(monkeypatch, count):
     """Let the budget end after this many runs."""
-    seen = set()
 
-    def is_late(_):
-        return len(seen) >= count
+    def is_late(suite, **_):
+        return len({line.label for line in suite.cluster.session.journal.lines}) >= count
 
-    def counted(self, item, case, run, runner=Pacing.runner_of):
-        seen.add(run.id)
-        return runner(self, item, case, run)
-
-    monkeypatch.setattr(Pacing, "is_late", is_late)
-    monkeypatch.setattr(Pacing, "runner_of", counted)
+    monkeypatch.setattr(SuiteTests, "is_late", is_late)
 
 
 def test_a_short_budget_takes_the_best_tests(pytester, monkeypatch):
@@ -189,7 +186,7 @@ def test_last_failed_repeats_the_further_seed_that_failed(pytester, monkeypatch)
 
         def pytest_runtest_protocol(item):
             if item.name == "test_further_seeds":
-                item.config.stash[_SESSION].config.options["bug"] = "stale-reads"
+                item.config.stash[_SESSION].under_test.config.options["bug"] = "stale-reads"
     """)
     valid, invalid = runs(pytester.runpytest(*MEMORY, "--cluster-budget=1h", "-x", "-k", "[register]"))
     (again,) = runs(pytester.runpytest(*UNSEEDED, "--lf"))
@@ -201,7 +198,7 @@ def test_further_seeds_have_no_timeout_and_give_up_if_nothing_runs(pytester, mon
     """A project's limit for one test would end a night early, and a wrong option would fill the night."""
     words = (*MEMORY, "--cluster-option=keys=many", "--cluster-budget=1h", "-k", "[register]")
     assert [run.verdict for run in runs(pytester.runpytest(*words))] == ["error"]  # the first error stops the suite
-    monkeypatch.setattr("kingslayer.harness.plugin.shipped.WRONG_SETUP", False)  # as if the errors began later
+    monkeypatch.setattr("kingslayer.harness.plugin.suite_tests.WRONG_SETUP", False)  # as if the errors began later
     late_after(monkeypatch, 9)
     result = pytester.runpytest(*words)
     assert [run.verdict for run in runs(result)] == ["error"] * 2

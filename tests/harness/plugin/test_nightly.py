@@ -1,4 +1,4 @@
-"""A session with a budget is a batch like a night: both resume, run their cases, and shrink their new bugs."""
+"""A session with a budget is like a night: both resume, run their cases, and shrink their new bugs."""
 
 import json
 import shlex
@@ -20,11 +20,12 @@ from kingslayer.harness.bugs.cases import Found, read_case
 from kingslayer.harness.plugin.runs import RunWorkload
 from kingslayer.harness.run.observer import Result
 from kingslayer.harness.run.store import VERDICT, RunFolder
-from kingslayer.harness.session import batch, triage
+from kingslayer.harness.session import budget, triage
 from kingslayer.harness.session.journal import RunJournal, open_journal
 from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.record import PREFIX, newest_session, read_record
 from kingslayer.harness.session.result import result_of
+from kingslayer.harness.session.session import Session
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.addons.dask.dask_fleet import loopback
@@ -178,7 +179,7 @@ def test_earlier_failures_fail_even_if_no_time_is_left(pytester, monkeypatch):
     (LATEST / "runs.jsonl").write_text(f"{first}\n{late}\n")
 
     monkeypatch.setattr(RunJournal, "now_s", NOW_S)
-    monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
+    monkeypatch.setattr(Session, "shrink", lambda *_: True)
     pytester.inline_run(*words).assertoutcome(failed=3)
     assert journal() == [first, late]
 
@@ -303,7 +304,7 @@ def rates_in_cases(folder):
 
 def test_each_bug_of_a_session_links_to_a_case_with_its_rate(pytester, monkeypatch):
     """No time is left for shrinking. A page from a downloaded store has the link, too."""
-    monkeypatch.setattr(batch.Batch, "shrink", lambda _: True)
+    monkeypatch.setattr(Session, "shrink", lambda *_: True)
     pytester.inline_run(*JOB, *BUG)
     assert rates_in_cases(LATEST) == rates_on_page(overview())
     assert [*rates_in_cases(LATEST).values()] == [(4, 4)]
@@ -316,7 +317,7 @@ def test_each_bug_of_a_session_links_to_a_case_with_its_rate(pytester, monkeypat
 
 def test_the_case_of_a_night_proves_a_fix(pytester, monkeypatch):
     """Two rows have a bug each. The case that was never shrunk has the rate that a replay needs."""
-    monkeypatch.setattr(batch.Batch, "shrink", lambda *_: True)
+    monkeypatch.setattr(Session, "shrink", lambda *_: True)
     Path("service.py").write_text(TWO_BUGS)
     locks = f'[[runs]]\nsystems = ["{SYSTEM}"]\nworkloads = ["lock"]\nfaults = ["none"]\ntime_limit = 3\nseeds = 2'
     results = night(row=f'seeds = 3\n{locks}\noptions = {{ cycles = "all" }}')
@@ -419,7 +420,7 @@ def test_a_case_that_cannot_be_judged_fails_a_night_and_a_session(pytester):
     assert pytester.inline_run(*SESSION, "regressions").ret == pytest.ExitCode.TESTS_FAILED
 
     results = night()
-    assert (results.exit_code, results.strict_exit_code, results.verdicts) == (4, 4, {"valid": 1})
+    assert (results.exit_code, results.verdicts) == (4, {"valid": 1})
     assert 'errors="1"' in Path("store/latest-night/junit.xml").read_text()
 
 
@@ -428,15 +429,15 @@ def test_a_case_seems_fixed_only_with_evidence_from_each_build(pytester):
     written(RUN, bug=STALE, known="T-1")
     pytester.inline_run(*SESSION, "regressions")
     clean = read_record(LATEST.resolve())
-    (case,) = clean.cases
+    (case,) = clean.tests
     unjudged = replace(case, runs=(), replayed=replace(case.replayed, answer="not judged"))
     assert result_of(clean).fixed
-    assert not result_of(clean, replace(clean, cases=(unjudged,))).fixed
+    assert not result_of(clean, replace(clean, tests=(unjudged,))).fixed
 
 
 def test_a_night_shrinks_only_within_its_time(monkeypatch):
     """A budget's last tenth goes to the bug, but a short night without a budget is not prolonged."""
-    monkeypatch.setattr(batch, "median", lambda _: 0)
+    monkeypatch.setattr(budget, "median", lambda _: 0)
     bug = 'options = { bug = "stale-reads" }'
     assert night(row=bug).new[0].next_command().startswith("kingslayer shrink")
 

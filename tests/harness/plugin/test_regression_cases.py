@@ -15,7 +15,7 @@ from kingslayer.harness.bugs.checkout import portable
 from kingslayer.harness.cli.main import cli
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.session.sources.rows import run_night
+from kingslayer.harness.session.night import run_night
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
 from tests.regression_cases import DOUBLE_GRANT, written

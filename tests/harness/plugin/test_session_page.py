@@ -6,21 +6,20 @@ from pathlib import Path
 from urllib.parse import unquote
 
 import pytest
-from kingslayer.harness.plugin.pacing import Pacing
+from msgspec.structs import replace
 
 from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.bugs import published
 from kingslayer.harness.cluster.registry import find_system
-from kingslayer.harness.plugin import summary
-from kingslayer.harness.plugin.tally import DESELECTED, UNREACHED
-from kingslayer.harness.session.findings import FoundBug, Results
-from kingslayer.harness.session.record import read_record
+from kingslayer.harness.plugin.suite_tests import SuiteTests
+from kingslayer.harness.session.findings import FoundBug
+from kingslayer.harness.session.record import DESELECTED, UNREACHED, read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite import scope
-from kingslayer.harness.session.views import promises
-from kingslayer.harness.session.views import terminal as formats
-from kingslayer.harness.session.views.files import page_of
+from kingslayer.harness.session.views import files, promises, terminal
+from kingslayer.harness.session.views.page import page_of
 from kingslayer.primitives.catalog import BUILT_IN
+from tests.harness.session.records import night_of
 
 pytestmark = pytest.mark.slow
 
@@ -65,7 +64,7 @@ def grid(page: Path = PAGE) -> dict[str, list[str]]:
     return {name: sorted(re.findall(r">(\d+ \w+) <small", cells)) for name, cells in rows}
 
 
-def latest() -> result_of:
+def latest():
     return result_of(read_record(LATEST.resolve()))
 
 
@@ -78,7 +77,7 @@ def test_the_top_names_a_primitive_that_did_not_run_if_nothing_else_is_untested(
     pytester.runpytest(*MEMORY, *REGISTER)
 
     def changes():
-        return " ".join(row.change for row in formats.page_of(LATEST, latest()).untested)
+        return " ".join(row.change for row in page_of(LATEST, latest()).untested)
 
     assert "run the workload" not in changes()
     monkeypatch.setattr(promises, "changes_to_make", lambda standings: [])
@@ -111,7 +110,7 @@ def test_each_kind_of_test_has_its_place(pytester, workers):
     assert [case.id for cases in overview.failures.values() for case in cases] == ["test_own.py::test_refused"]
     assert "power" in overview.unjudged[0]
     assert untested("test") == {"test_skipped": "not today", "test_unwanted": DESELECTED}
-    assert "you deselected" in formats.page_of(LATEST, overview).untested[0].what
+    assert "you deselected" in page_of(LATEST, overview).untested[0].what
     markdown = (LATEST / "summary.md").read_text()
     assert "you deselected" in markdown
     assert markdown.index("- found:") < markdown.index("- next: kingslayer shrink") < markdown.index("- held:")
@@ -159,7 +158,7 @@ def test_a_killed_session_replaces_an_older_green_one(pytester):
     pytester.runpytest_subprocess(*MEMORY, "-k", "not good")
     assert status() == ("invalid", "failed")
     warnings = []
-    formats.report([Path("store")], None, warnings.append)
+    files.report([Path("store")], None, warnings.append)
     assert (status(), grid(), len(warnings)) == (("invalid", "failed"), {"pause": ["1 invalid"]}, 1)
 
 
@@ -185,8 +184,8 @@ def test_both_attempts_of_a_missed_scenario_are_shown(pytester, monkeypatch):
 def test_deleted_runs_of_further_seeds_count(pytester, monkeypatch):
     """They have no links, and no lines in the terminal."""
     looks = iter([False] * 9)
-    monkeypatch.setattr(Pacing, "is_late", lambda _: next(looks, True))
-    monkeypatch.setattr(summary, "RUN_LINES_MAX", 2)
+    monkeypatch.setattr(SuiteTests, "is_late", lambda _, **__: next(looks, True))
+    monkeypatch.setattr(terminal, "RUN_LINES_MAX", 2)
     result = pytester.runpytest(*MEMORY, *REGISTER, "--cluster-budget=1h")
     count = len(latest().runs)
     assert count > 2
@@ -204,9 +203,9 @@ def test_a_record_is_not_trusted(pytester):
     for wrong in (text[:99], "[]", text.replace('"format": 1', '"format": 99'), outside):
         file.write_text(wrong)
         with pytest.raises(HistoryError, match=r"session\.json"):
-            formats.report([LATEST], None, print)
+            files.report([LATEST], None, print)
     with pytest.raises(UsageError, match="lost"):
-        formats.report([LATEST, Path("lost")], None, print)
+        files.report([LATEST, Path("lost")], None, print)
 
 
 def test_text_stays_text_under_github_actions(pytester, monkeypatch, snapshot):
@@ -263,6 +262,5 @@ def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
 def test_a_finding_has_the_name_that_the_description_gives():
     """The name of its file is the same for most systems."""
     finding = FoundBug("kingslayer.toml", "dev", "double grant", runs=1, name="my-locks")
-    lists = {name: [] for name in ("known", "absent", "untested", "rows")}
-    results = Results(is_finished=True, minutes=1, verdicts={}, known_file="", new=[finding], **lists)
-    assert [row.system for row in page_of(Path(), results, []).new] == ["my-locks dev"]
+    result = replace(night_of(), new=[finding])
+    assert [row.system for row in page_of(Path(), result).new] == ["my-locks dev"]

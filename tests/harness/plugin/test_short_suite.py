@@ -61,7 +61,7 @@ def test_a_failed_test_is_repeated_also_if_the_seed_leaves_it_out(pytester):
 def test_what_is_left_out_takes_one_line_and_is_on_the_page(pytester):
     """Most scenarios need more than one node."""
     result = pytester.runpytest(*ONE, "--cluster-time-limit=1", "--maxfail=0")
-    whys = [case.why for case in read_record(Path("store/latest-session").resolve()).cases if case.state == "not run"]
+    whys = [case.why for case in read_record(Path("store/latest-session").resolve()).tests if case.state == "not run"]
     unfit = sum(why.startswith(UNFIT) for why in whys)
     assert unfit > 20
     assert LEFT in whys

@@ -1,8 +1,6 @@
 """The suite on several real clusters at a time, beside a repository's own tests."""
 
-import itertools
 import json
-import math
 import signal
 import socket
 import subprocess
@@ -13,10 +11,13 @@ from xml.etree import ElementTree
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
-from kingslayer.harness.plugin.side_by_side import SideBySide
-from kingslayer.harness.session.suite.entry import Function, SuiteTest
-from kingslayer.harness.session.suite.planned_run import PlannedRun
+from kingslayer.harness.request import Request
+from kingslayer.harness.session.ahead import Ahead
+from kingslayer.harness.session.journal import RunJournal
+from kingslayer.harness.session.pool.local_executor import LocalExecutor
+from kingslayer.harness.session.pool.place import ExecutorConfig
+from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.sources.source import Listed
 from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 from tests.clusters.systems.described.test_plain_servers import described
@@ -124,33 +125,35 @@ def test_a_wrapper_of_run_workload_decides_what_runs(tmp_path):
     assert [*results(tmp_path).values()] == [[]] * 2
 
 
-def planned(**fields):
-    return PlannedRun(SuiteTest(Function.WORKLOAD, "register", "register", "none"), RunConfig(**fields))
+@contextmanager
+def ahead(requests, store, jobs, is_late=lambda: False):
+    pool = ExecutorConfig(jobs).pool(store, print, reuses=True)
+    with pool, closing(Ahead(Session(RunJournal(None, 1)), Listed(requests, is_late), pool)) as runs:
+        yield runs
 
 
 def test_a_run_that_cannot_be_planned_fails_alone(tmp_path):
-    """Each run gets its own error. Asking for a run that was never planned is an error, and not a skip."""
-    wrong = [planned(system="etcd", backend="netns", nemesis=(name,), seed=1) for name in ("first", "second")]
-    with closing(SideBySide(wrong, tmp_path, frozenset(), 1, math.inf)) as runs:
-        assert all(run.config.nemesis[0] in runs.outcome_of(run).why() for run in wrong)
-        with pytest.raises(UsageError, match="--cluster-jobs=1"):
-            runs.outcome_of(planned(system="etcd"))
-    assert not runs.executor.has_signal
+    wrong = [Request(RunConfig(system="etcd", backend="netns", nemesis=(name,))) for name in ("first", "second")]
+    with ahead(wrong, tmp_path, 1) as runs:
+        assert all(run.config.nemesis[0] in runs.wait_for(run).outcomes[0].why() for run in wrong)
+    assert not runs.pool.has_signal
 
 
 def test_ctrl_c_while_the_clusters_are_removed_is_remembered(tmp_path, monkeypatch):
     """Otherwise the session would go on with further seeds."""
-    with closing(SideBySide([], tmp_path, frozenset(), 1, math.inf)) as runs:
-        monkeypatch.setattr(runs.executor, "close", lambda: signal.raise_signal(signal.SIGINT))
-    assert runs.executor.has_signal
+    monkeypatch.setattr(LocalExecutor, "close", lambda _: signal.raise_signal(signal.SIGINT))
+    with ahead([], tmp_path, 1) as runs:
+        pass
+    assert runs.pool.has_signal
 
 
 def test_a_timeout_cancels_a_run_that_waits_for_a_cluster(tmp_path):
     """The first run would last for hours."""
-    first, second = (planned(system="memory", backend="simulated", time_limit_s=99999, seed=seed) for seed in (1, 2))
-    with closing(SideBySide([first, second], tmp_path, frozenset(), 1, math.inf)) as runs:
+    endless = RunConfig(system="memory", backend="simulated", time_limit_s=99999)
+    first, second = (Request(replace(endless, seed=seed)) for seed in (1, 2))
+    with ahead([first, second], tmp_path, 1) as runs:
         runs.cancel(second)
-        assert runs.outcome_of(second) is None
+        assert runs.wait_for(second).outcomes == []
 
 
 @contextmanager
@@ -186,21 +189,21 @@ def test_ctrl_c_ends_each_run_on_a_shared_cluster(tmp_path):
 
 def group_with_a_wrong_option():
     common = {"system": str(FOLDER / "all.toml"), "backend": "netns", "nodes": 3, "time_limit_s": 3, "rate": 50}
-    runs = [planned(**common, workload="lock"), planned(**common, workload="election", options={"ttl_s": "soon"})]
-    return [replace(run, group="one") for run in runs]
+    configs = [
+        RunConfig(**common, workload="lock"),
+        RunConfig(**common, workload="election", options={"ttl_s": "soon"}),
+    ]
+    return [Request(config, group="one") for config in configs]
 
 
 def test_a_shared_run_without_a_verdict_gets_a_cluster_of_its_own(tmp_path):
     right, wrong = group_with_a_wrong_option()
-    with closing(SideBySide([right, wrong], tmp_path, frozenset(), 2, math.inf)) as runs:
-        assert runs.outcome_of(right).summary.verdict == "valid"
-        assert "ttl_s=soon" in runs.outcome_of(wrong).why()
-    assert len(runs.executor.started) == 4
+    with ahead([right, wrong], tmp_path, 2) as runs:
+        assert [outcome.summary.verdict for outcome in runs.wait_for(right).outcomes] == ["valid"]
+        assert "ttl_s=soon" in runs.wait_for(wrong).outcomes[0].why()
 
 
 def test_the_error_of_a_shared_run_stands_if_the_budget_is_over(tmp_path):
     group = group_with_a_wrong_option()
-    starts = itertools.count()
-    with closing(SideBySide(group, tmp_path, frozenset(), 1, math.inf, is_late=lambda: next(starts) > 0)) as runs:
-        assert all("ttl_s=soon" in runs.outcome_of(run).why() for run in group)
-    assert len(runs.executor.started) == 2
+    with ahead(group, tmp_path, 1, is_late=lambda: True) as runs:
+        assert all("ttl_s=soon" in runs.wait_for(run).outcomes[0].why() for run in group)

@@ -11,16 +11,17 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from kingslayer.harness.session.night.from_flags import batch_of
 
 from kingslayer.api.errors import UsageError
-from kingslayer.harness.session.findings import results_of
 from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.sources.night_file import in_order
+from kingslayer.harness.session.record import RecordedTest, Tolerance
+from kingslayer.harness.session.sources.combinations import combinations
+from kingslayer.harness.session.sources.rows import Series, in_order
 from kingslayer.harness.session.views import rows as campaign
 from kingslayer.harness.session.views.rows import Row
 from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
+from tests.harness.session.records import night_of
 from tests.wording import gives
 
 pytestmark = pytest.mark.slow
@@ -37,8 +38,8 @@ def outcome(verdict: str, ok: int, *kinds: str, seed: int = 0) -> Outcome:
 
 
 def test_every_combination_is_planned_once_for_each_seed() -> None:
-    configs = campaign.plan(["etcd:3.5.1", "memory"], ["register"], [(), ("pause", "kill")], BASE)
-    configs = [*in_order(batch_of(configs, 2, None).series, 4)]
+    configs = combinations(["etcd:3.5.1", "memory"], ["register"], [(), ("pause", "kill")], BASE)
+    configs = [request.config for request in in_order([Series(config, 2, 1.0) for config in configs], 4)]
     found = [(each.system, each.version, each.nemesis, each.seed) for each in configs]
     assert sorted(found) == [
         (*system, nemesis, seed)
@@ -51,9 +52,9 @@ def test_every_combination_is_planned_once_for_each_seed() -> None:
 
 def test_without_a_choice_every_workload_that_fits_is_planned(wording) -> None:
     """A system gets the workloads that it has the facets for; an unknown one is an error before anything runs."""
-    assert "register" in {each.workload for each in campaign.plan(["memory"], [], [()], BASE)}
+    assert "register" in {each.workload for each in combinations(["memory"], [], [()], BASE)}
     with wording.raises(UsageError, "dance"):
-        campaign.plan(["memory"], ["dance"], [()], BASE)
+        combinations(["memory"], ["dance"], [()], BASE)
 
 
 def test_a_row_tells_the_worst_first_and_how_to_see_it_again(wording) -> None:
@@ -70,13 +71,12 @@ def test_a_row_tells_the_worst_first_and_how_to_see_it_again(wording) -> None:
 
 @pytest.mark.parametrize(("verdicts", "code"), [("valid", 0), ("valid unknown", 3), ("unknown error", 4)])
 def test_without_a_new_bug_the_worst_verdict_is_the_exit_code(verdicts: str, code: int) -> None:
-    results = results_of(
-        [], [], [], verdicts=verdicts.split(), seconds=1, is_finished=True, untested=[], replayed=[], tried=[]
-    )
-    assert results.strict_exit_code == code
-    assert msgspec.structs.replace(results, untested=["a row"]).strict_exit_code == (code or 4)
-    assert msgspec.structs.replace(results, is_finished=False).strict_exit_code == 130
-    assert msgspec.structs.replace(results, new=["a bug"], is_finished=False).strict_exit_code == 1
+    outcomes = [outcome(verdict, 10, seed=seed) for seed, verdict in enumerate(verdicts.split())]
+    strict = {"tolerance": Tolerance.NONE}
+    assert night_of(*outcomes, **strict).exit_code == code
+    assert night_of(*outcomes, **strict, tests=(RecordedTest("a row", "not run"),)).exit_code == (code or 4)
+    assert night_of(*outcomes, **strict, exit_code=None).exit_code == 130
+    assert night_of(*outcomes, outcome("invalid", 10, "stale read", seed=9), **strict, exit_code=None).exit_code == 1
 
 
 def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from kingslayer.harness.session.sources.least_evidence import FurtherRun, LeastEvidence
+from kingslayer.harness.session.sources.least_evidence import LeastEvidence
 from kingslayer.history.evidence import NO_FAULT, Evidence
 from kingslayer.history.verdict import Summary
 
@@ -15,13 +15,13 @@ def shares(count, **yields):
     }
     chooser = LeastEvidence([*yields], [])
     for test in yields:
-        chooser.add(FurtherRun(test, 0), [summaries[test]])
+        chooser.add((test, 0), [summaries[test]])
 
     runs = Counter()
     for _ in range(count):
         run = chooser.choose()
-        chooser.add(run, [summaries[run.test]])
-        runs[run.test] += 1
+        chooser.add(run, [summaries[run[0]]])
+        runs[run[0]] += 1
     return runs
 
 
@@ -49,5 +49,5 @@ def test_most_further_runs_are_walks():
 
 def test_a_resumed_session_takes_the_seeds_that_are_left():
     """The run that was under way is chosen again, and the finished ones are not."""
-    chooser = LeastEvidence(["a"], [], [FurtherRun("a", 1), FurtherRun("a", 3)])
-    assert [chooser.choose().seed_offset for _ in range(2)] == [2, 4]
+    chooser = LeastEvidence(["a"], [], [("a", 1), ("a", 3)])
+    assert [chooser.choose()[1] for _ in range(2)] == [2, 4]

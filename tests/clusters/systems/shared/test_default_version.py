@@ -13,7 +13,7 @@ from kingslayer.clusters.systems.shared.server import DEFAULT_VERSIONS, ServerSy
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.registry import find_system, version_for_batch
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.session.views import rows as campaign
+from kingslayer.harness.session.sources.combinations import combinations, with_obtainable_versions
 from kingslayer.text.extras import CLIENTS, install_extra
 from tests.versions import KEPT
 from tests.wording import gives
@@ -48,8 +48,8 @@ def test_a_missing_default_is_replaced(caplog):
 
 def test_a_campaign_names_the_replacement(caplog):
     """A campaign names a replaced version once, and keeps the versions that the user gave."""
-    rows = campaign.plan(["etcd", "etcd:3.4.23"], ["register", "lock"], [()], {})
-    assert [row.version for row in campaign.with_obtainable_versions(rows)] == ["3.5.16"] * 2 + ["3.4.23"] * 2
+    rows = combinations(["etcd", "etcd:3.4.23"], ["register", "lock"], [()], {})
+    assert [row.version for row in with_obtainable_versions(rows)] == ["3.5.16"] * 2 + ["3.4.23"] * 2
     (message,) = caplog.messages
     assert gives(message, "3.5.16", NEWEST)
 

@@ -326,8 +326,8 @@ def test_no_run_starts_after_the_budget(run_s, runs, is_hit, stored, tmp_path: P
     done, lines = [], []
     summary = stored.summary if is_hit else replace(stored.summary, verdict="valid", anomalies=())
     clock = SimpleNamespace(monotonic=lambda: run_s * len(done))
-    for module in ("shrink.trials", "pool"):
-        monkeypatch.setattr(f"kingslayer.harness.session.{module}.time", clock)
+    for module in ("bugs.shrink.trials", "session.pool.pool"):
+        monkeypatch.setattr(f"kingslayer.harness.{module}.time", clock)
     monkeypatch.setattr(LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, summary))
     found = shrink(stored.folder.path, tmp_path, lines.append, kind="", minutes=40 / 60, jobs=1)
     assert len(done) == len([line for line in lines if line.split()[0].isdigit() and gives(line, "3 nodes")]) == runs
@@ -339,8 +339,8 @@ def test_an_anomaly_that_does_not_come_again_leaves_the_whole_run(stored, tmp_pa
     clean = replace(stored.summary, verdict="valid", anomalies=())
     done = []
     clock = SimpleNamespace(monotonic=lambda: 20 * len(done))
-    for module in ("shrink.trials", "pool"):
-        monkeypatch.setattr(f"kingslayer.harness.session.{module}.time", clock)
+    for module in ("bugs.shrink.trials", "session.pool.pool"):
+        monkeypatch.setattr(f"kingslayer.harness.{module}.time", clock)
     monkeypatch.setattr(LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, clean))
     found = shrink(stored.folder.path, tmp_path, print, kind="", minutes=3, jobs=1, keeps_rare=True)
     assert found.test is None
@@ -354,10 +354,8 @@ def test_an_anomaly_that_does_not_come_again_leaves_the_whole_run(stored, tmp_pa
 def test_no_run_starts_that_would_end_after_the_budget(stored, tmp_path, monkeypatch):
     """Each run waits 100 s for a stuck cluster, so only two fit into four minutes."""
     done = []
-    for module in ("shrink.trials", "pool"):
-        monkeypatch.setattr(
-            f"kingslayer.harness.session.{module}.time", SimpleNamespace(monotonic=lambda: 100 * len(done))
-        )
+    for module in ("bugs.shrink.trials", "session.pool.pool"):
+        monkeypatch.setattr(f"kingslayer.harness.{module}.time", SimpleNamespace(monotonic=lambda: 100 * len(done)))
     monkeypatch.setattr(
         LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, stored.summary, 100)
     )

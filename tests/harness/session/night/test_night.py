@@ -16,13 +16,14 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.harness.bugs.known import read_known
 from kingslayer.harness.cli.main import cli
-from kingslayer.harness.session.findings import Results
+from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
-from kingslayer.harness.session.sources import rows as run
-from kingslayer.harness.session.sources.night_file import Night, SeedSeries, in_order, read_toml, series_of
-from kingslayer.harness.session.views.files import _literal, page_of
+from kingslayer.harness.session.sources.night_file import NightFile, read_toml, series_of
+from kingslayer.harness.session.sources.rows import Series, in_order
+from kingslayer.harness.session.views.markdown import _literal
 from kingslayer.harness.session.views.omissions import missing_checks
+from kingslayer.harness.session.views.page import page_of
 from kingslayer.history import checks
 from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.verdict import Anomaly, Summary
@@ -44,10 +45,10 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def night(text: str) -> Results:
+def night(text: str):
     """Do a night."""
     Path("night.toml").write_text(text)
-    return run.run_night(Path("night.toml"), Path("store"), print)
+    return run_night(Path("night.toml"), Path("store"), print)
 
 
 def answer(monkeypatch: pytest.MonkeyPatch, *results: str) -> list[int]:
@@ -115,7 +116,7 @@ def test_only_new_findings_fail(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_only_a_night_that_passed_looks_green(monkeypatch, ends, colour, gaps) -> None:
     """The page names what was not judged, and an anomaly's text stays text."""
     answer(monkeypatch, *ends)
-    page = page_of(LATEST, night(f"{RUNS}seeds = 3"), [])
+    page = page_of(LATEST, night(f"{RUNS}seeds = 3"))
     assert (page.banner.colour, [gap.kind for gap in page.gaps]) == (colour, gaps)
     assert ("&lt;script&gt;" in (LATEST / "results.html").read_text()) == bool(page.new)
 
@@ -202,8 +203,8 @@ def test_the_time_ends_a_night(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_weights_hold_at_any_time() -> None:
     """Each series runs once before any runs twice."""
-    series = [SeedSeries(RunConfig(system="a"), None, 3), SeedSeries(RunConfig(system="b"), None, 1)]
-    names = [each.system for each in islice(in_order(series, 0), 42)]
+    series = [Series(RunConfig(system="a"), None, 3), Series(RunConfig(system="b"), None, 1)]
+    names = [each.config.system for each in islice(in_order(series, 0), 42)]
     assert (set(names[:2]), Counter(names)) == ({"a", "b"}, {"a": 31, "b": 11})
 
 
@@ -229,7 +230,7 @@ def test_a_mistake_is_told_before_the_first_run(text: str, facts, wording) -> No
 
 def test_the_example_is_read() -> None:
     path = ROOT / "examples/night/night.toml"
-    versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, Night), path)}
+    versions = {(each.config.system, each.config.version) for each in series_of(read_toml(path, NightFile), path)}
     assert {(entry.system, entry.version) for entry in read_known(path.with_name("known.toml"))} <= versions
 
 

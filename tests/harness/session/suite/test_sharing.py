@@ -3,6 +3,11 @@
 from types import SimpleNamespace
 
 import pytest
+from kingslayer.harness.session.attempts import needs_own_cluster
+from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.suite.entry import Function, SuiteTest
+from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunConfig
 from msgspec.structs import replace
 
 from benchmarks.generated.controls import OVER_STORE
@@ -21,7 +26,7 @@ def groups(reruns=None, **changes):
     plan = plan_suite(simulated.catalog, SuiteOptions(RunDefaults(config), reruns=reruns or {}))
     runs = short_runs(plan)
     assert sum(map(len, grouped(runs))) == len(runs)
-    return {group[0].test.faults: group for group in grouped(runs) if len(group) > 1}
+    return {group[0].config.nemesis[0]: group for group in grouped(runs) if len(group) > 1}
 
 
 def test_only_failovers_and_walks_are_shared():
@@ -50,20 +55,21 @@ def test_nothing_is_shared_where_that_could_change_a_verdict(changes):
 def test_nodes_over_a_database_share_no_cluster():
     """The database may lose only its last write, which another workload's write would flush."""
     run, *_ = groups()["leader-under-fire"]
+    test = next(test for test in plan_of().tests if test.id == run.test)
     over_database = system_class(str(OVER_STORE / "cache.toml"))()
-    assert group_of(run.test, plan_of().catalog.system, run.config)
-    assert not group_of(run.test, over_database, run.config)
+    assert group_of(test, plan_of().catalog.system, run.config)
+    assert not group_of(test, over_database, run.config)
 
 
 def test_a_rerun_with_another_seed_runs_alone():
     failed, *others = groups()["leader-under-fire"]
-    assert groups({failed.test.id: Draw(7)})["leader-under-fire"] == others
+    assert groups({failed.test: Draw(7)})["leader-under-fire"] == others
 
 
 def test_reruns_with_drawn_conditions_run_alone():
     """With `--lf`, several further runs of one group come back with the same seed. Only a host would grow its state."""
     failed = groups()["leader-under-fire"]
-    assert "leader-under-fire" not in groups({run.test.id: Draw(8, script_length=2) for run in failed})
+    assert "leader-under-fire" not in groups({run.test: Draw(8, script_length=2) for run in failed})
 
 
 def test_the_rate_is_divided_unless_the_user_has_set_it():
@@ -75,14 +81,14 @@ def test_the_rate_is_divided_unless_the_user_has_set_it():
 
 def test_other_scenarios_have_no_group():
     run, *_ = groups()["leader-under-fire"]
-    assert not group_of(run.test._replace(faults="crash-in-rare-write"), plan_of().catalog.system, run.config)
+    assert not group_of(SuiteTest(Function.SCENARIO, "", "register", "crash-in-rare-write"), plan_of().catalog.system, run.config)
 
 
 @pytest.mark.parametrize(
     ("has_verdict", "cause", "runs_again"),
     [(True, None, False), (False, Cause.BOOT_FAILED, False), (False, Cause.TOO_FEW_OPERATIONS, True)],
 )
-def test_a_shared_run_without_a_verdict_runs_again_alone(has_verdict, cause, runs_again, monkeypatch):
+def test_a_shared_run_without_a_verdict_runs_again_alone(has_verdict, cause, runs_again):
     """The other workloads cannot have caused a failed boot."""
-    monkeypatch.setattr(sharing, "is_judged", lambda _: has_verdict)
-    assert sharing.needs_own_cluster(SimpleNamespace(summary=SimpleNamespace(cause=cause))) is runs_again
+    summary = Summary(verdict="valid" if has_verdict else "unknown", cause=cause)
+    assert needs_own_cluster(Outcome(RunConfig(system="etcd"), summary)) is runs_again

@@ -7,14 +7,18 @@ from msgspec.structs import replace
 
 from kingslayer.harness.cluster.configure import FAULT_S_MIN, configure
 from kingslayer.harness.cluster.testbeds import Testbed
+from kingslayer.harness.session.attempts import STRETCH, second_attempt
+from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function
 from kingslayer.harness.session.suite.plan import SuiteOptions, long_runs_early, plan_suite
-from kingslayer.harness.session.suite.planned_run import MIX_S_MIN, RATE, SCRIPTS, STRETCH
+from kingslayer.harness.session.suite.planned_run import MIX_S_MIN, RATE, SCRIPTS
+from kingslayer.harness.session.suite.rules import has_missed
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, WAIT, Op
+from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
@@ -67,12 +71,17 @@ def test_each_further_run_goes_on_to_other_conditions():
     ]
 
 
+def after_a_miss(request):
+    return second_attempt(request, Outcome(request.config, Summary(verdict="unknown", cause=Cause.FAULT_MISSED)))
+
+
 def test_only_a_scenario_gets_a_second_attempt_and_no_third():
-    runs = {run.test.function: run for run in short_runs(plan_of())}
-    retry = runs[Function.SCENARIO].second_attempt()
+    plan = plan_of()
+    runs = {test.function: plan.run_of(test) for test in plan.short}
+    retry = after_a_miss(runs[Function.SCENARIO])
     assert retry.config.time_limit_s > runs[Function.SCENARIO].config.time_limit_s
-    assert retry.second_attempt() is None
-    assert runs[Function.LIFE_CYCLES].second_attempt() is None
+    assert after_a_miss(retry) is None
+    assert after_a_miss(runs[Function.LIFE_CYCLES]) is None
 
 
 def test_the_swarm_runs_of_a_night_differ_and_get_no_second_attempt():
@@ -80,16 +89,16 @@ def test_the_swarm_runs_of_a_night_differ_and_get_no_second_attempt():
     test = next(test for test in plan.short if test.scenario == "swarm")
     further = [plan.run_of(test, offset) for offset in range(1, 5)]
     assert len({str(run.drawn) for run in further}) > 1
-    assert [run.second_attempt() for run in further] == [None] * 4
-    assert plan.run_of(test).second_attempt() is not None
+    assert [after_a_miss(run) for run in further] == [None] * 4
+    assert after_a_miss(plan.run_of(test)) is not None
 
 
 def test_only_a_swarm_run_with_a_drawn_load_may_starve():
     plan = plan_of()
     swarm = next(test for test in plan.short if test.scenario == "swarm")
     drawn = plan.run_of(swarm, seed_offset=1)
-    assert {cause for cause in Cause if drawn.has_missed(cause)} == {Cause.FAULT_MISSED, Cause.TOO_FEW_OPERATIONS}
-    assert {cause for cause in Cause if plan.run_of(swarm).has_missed(cause)} == {Cause.FAULT_MISSED}
+    assert {cause for cause in Cause if has_missed(drawn, cause)} == {Cause.FAULT_MISSED, Cause.TOO_FEW_OPERATIONS}
+    assert {cause for cause in Cause if has_missed(plan.run_of(swarm), cause)} == {Cause.FAULT_MISSED}
 
 
 def test_a_swarm_run_may_not_starve_on_a_healed_cluster_unless_the_machine_is_busy():
@@ -98,7 +107,7 @@ def test_a_swarm_run_may_not_starve_on_a_healed_cluster_unless_the_machine_is_bu
 
     def is_excused(f, event_type, value):
         history = History([Op(0, 0, RUN, event_type, f, None, None, value)])
-        return drawn.has_missed(Cause.TOO_FEW_OPERATIONS, history)
+        return has_missed(drawn, Cause.TOO_FEW_OPERATIONS, history)
 
     in_vain = {"what": "a successful write", "waited_s": 60.0}
     assert not is_excused(WAIT, "info", in_vain)
@@ -115,14 +124,14 @@ def test_a_long_run_starts_early():
 
 
 def test_a_run_whose_faults_wait_for_scripts_begins_early():
-    assert long_runs_early(short_runs(plan_of()))[1].test.scenario == "leader-under-fire"
+    assert long_runs_early(short_runs(plan_of()))[1].config.nemesis == ("leader-under-fire",)
 
 
 def test_a_second_attempt_has_the_next_seed_and_keeps_its_longer_time():
     run = next(run for run in short_runs(plan_of()) if run.may_miss)
     for backend, stretch in (("simulated", 1), ("netns", STRETCH)):
         config = replace(run.config, backend=backend)
-        retry = replace(run, config=config).second_attempt().config
+        retry = after_a_miss(replace(run, config=config)).config
         assert (retry.seed, retry.stretch) == (config.seed + 1, stretch)
         assert {*config.adapts} - {*retry.adapts} == {"time_limit"}
 
@@ -148,4 +157,4 @@ def test_rare_faults_may_miss():
 def test_a_further_run_names_the_options_that_it_adds():
     plan = plan_of(7)
     test = next(test for test in plan.short if test.scenario == "leader-under-fire" and test.workload == "lock")
-    assert plan.run_of(test, 1).further_options[SCRIPT_LENGTH] == "2"
+    assert plan.run_of(test, 1).drawn["options"][SCRIPT_LENGTH] == "2"

@@ -16,7 +16,7 @@ from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.plan import SuiteOptions, long_runs_early, plan_suite
 from kingslayer.harness.session.suite.scope import scope_of
 from kingslayer.harness.session.suite.takeovers import planned_lengths_s
-from kingslayer.harness.session.views import terminal as formats
+from kingslayer.harness.session.views.page import page_of
 from kingslayer.harness.session.views.situations import situation_rows
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem
@@ -73,7 +73,7 @@ def test_a_single_node_lacks_no_takeover(described):
 
 def test_the_page_lists_what_the_description_leaves_untested(described, tmp_path):
     record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2))
-    page = formats.page_of(tmp_path, result_of(record))
+    page = page_of(tmp_path, result_of(record))
     assert {"fencing", "a failover of db"} <= {what for what, _ in page.untested}
 
 
@@ -101,8 +101,8 @@ def test_the_runs_that_a_lease_makes_longest_start_first(tmp_path):
     plan = suite_of(tmp_path, LEASE)
     lengths_s = planned_lengths_s(plan, plan.short)
     first, *others = long_runs_early([plan.run_of(test) for test in plan.short], lengths_s)
-    in_order_s = [lengths_s[run.test.id] for run in others]
-    assert first.test == plan.short[0]
+    in_order_s = [lengths_s[run.test] for run in others]
+    assert first.test == plan.short[0].id
     assert in_order_s == sorted(in_order_s, reverse=True)
 
 
@@ -119,7 +119,7 @@ def test_the_page_asks_only_for_what_no_run_has_shown(has_shown, described):
     summary = replace(summary, checks=(replace(checks.gap("scenario", "missed"), counts=counts),))
     outcome = Outcome(RunConfig(system="mine", nemesis=("renewal-fails",)), summary)
     test = RecordedTest("test_scenario[renewal-fails]", "skipped", runs=(RecordedRun(outcome, is_scenario=True),))
-    record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2), cases=[test])
+    record = SessionRecord(system="mine", header="", scope=scope_of(described(LEASE), {}, 2), tests=[test])
 
     needs = " ".join(row.needs for row in situation_rows(result_of(record))["mine"])
     assert ("a standby that takes over" in needs, "`key`" in needs) == (not has_shown, not has_shown)
