@@ -12,11 +12,24 @@ from contextlib import closing, suppress
 
 from kingslayer import workloads
 from kingslayer.clusters.systems.coordinator.system import Coordinator
-from kingslayer.harness.session.search import simulate
+from kingslayer.harness.session.pool.local_executor import LocalExecutor, usual_jobs
+from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.options.config import RunConfig
 
 WORKLOADS = workloads.fitting(Coordinator().facets)
 TELL_EVERY = 100
+
+
+def simulate(configs):
+    """Execute runs in virtual time, on all processors. Yield their results in order, and store nothing.
+
+    Raises:
+        KeyboardInterrupt: it was interrupted.
+    """
+    with RunPool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
+        yield from (outcome.summary for outcome in pool.in_order(configs) if not pool.is_stopped)
+        if pool.is_stopped:
+            raise KeyboardInterrupt
 
 
 def config_of(seed: int) -> RunConfig:

@@ -42,7 +42,7 @@ class Booted(NamedTuple):
 
 def try_boot(config: RunConfig, backend: str, purpose: str) -> Booted:
     """Boot a run's system on a backend, and remove it. `purpose` is shown meanwhile."""
-    # Leave out what differs between the runs of a batch, so that they share one trial.
+    # Leave out what differs between the runs of a session, so that they share one trial.
     boot = RunConfig(
         system=config.system,
         version=config.version,

@@ -1,4 +1,4 @@
-"""Tells batch commands, such as `campaign`, how to validate and launch cluster runs."""
+"""Tells sessions and `shrink` how to validate and launch cluster runs."""
 
 from __future__ import annotations
 

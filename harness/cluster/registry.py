@@ -217,7 +217,7 @@ def missing_client(system: Any) -> UsageError | None:
 
 
 def version_for_batch(config: RunConfig) -> str:
-    """Return the system version for all runs of a batch. The default is downloaded to check that it is available."""
+    """Return the system version for all runs of a session. The default is downloaded to check that it is available."""
     system = system_of(config)
     with suppress(ClusterError):  # the runs report it, or happen on machines that can download
         # Download nothing for a system that needs no download, or whose runs will fail for lack of a client library.

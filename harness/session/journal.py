@@ -184,7 +184,7 @@ def _earlier_lines(file: BinaryIO, folder: Path) -> list[JournalLine]:
         lines = lines_in(data, folder)
     except (msgspec.DecodeError, stored_paths.UnsafePath) as error:
         raise HistoryError(
-            f"the batch of runs cannot be resumed, because {folder / RUNS} is damaged: {error}",
+            f"the session cannot be resumed, because {folder / RUNS} is damaged: {error}",
             f"remove {folder / UNFINISHED} to start over",
         ) from None
     file.truncate(data.rfind(b"\n") + 1)
@@ -228,7 +228,7 @@ def open_journal(
             yield RunJournal(folder, seed, _earlier_lines(file, folder))
     except OSError as error:
         raise ClusterError(
-            f"the batch of runs in {folder} cannot continue: {error}",
+            f"the session in {folder} cannot continue: {error}",
             "fix the cause, then run the same command again to resume",
         ) from error
 

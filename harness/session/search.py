@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -79,18 +79,6 @@ def search_within(
         observer.warn(f"seed {config.seed} gave different anomalies when it was repeated: {UNREPEATABLE}")
     observer.verdict(result)
     return result, verdicts.total()
-
-
-def simulate(configs: Sequence[RunConfig]) -> Generator[Summary]:
-    """Execute runs in virtual time, on all processors. Yield their results in order, and store nothing.
-
-    Raises:
-        KeyboardInterrupt: it was interrupted.
-    """
-    with RunPool(LocalExecutor(None, usual_jobs(configs[:1]))) as pool:
-        yield from (outcome.summary for outcome in pool.in_order(configs) if not pool.is_stopped)
-        if pool.is_stopped:
-            raise KeyboardInterrupt
 
 
 def _worst(

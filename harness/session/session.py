@@ -1,6 +1,6 @@
 """`Session`: runs the requests of its sources within a budget, and records each outcome.
 
-    source ──► Request ──► pool ──► Outcome ──► journal ──► result.py
+    source ──► Request ──► pool ──► Outcome ──► journal ──► record.py ──► result.py
       ▲                                │
       └────────────────────────────────┘
 

@@ -189,7 +189,7 @@ def accept(finding: FoundBug, to: Path, ticket: str, log: Callable[[str], None])
 
 
 def _adopt(shrunk: Path, group: SightedBug, to: Path) -> Path | None:
-    """Copy a batch's shrunk case into `to`. Return None if it is unreadable, or would not excuse each sighting."""
+    """Copy a session's shrunk case into `to`. Return None if it is unreadable, or would not excuse each sighting."""
     try:
         data = stored_paths.file_inside(shrunk.parents[1], f"{CASES}/{shrunk.name}").read_bytes()
         case = cases.read_case(shrunk, near=to)

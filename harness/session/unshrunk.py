@@ -1,4 +1,4 @@
-"""Chooses the bugs of a batch that still need a regression case. Pure functions."""
+"""Chooses the bugs of a session that still need a regression case. Pure functions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.sightings import BugSighting, SightedBug, grouped
 
 CASES: Final = "cases"
-"""The folder for new cases, within that of a batch."""
+"""The folder for new cases, within that of a session."""
 
 
 class Tried(msgspec.Struct, frozen=True, kw_only=True):

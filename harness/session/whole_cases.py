@@ -59,7 +59,7 @@ def _with_rate(found: Found, rate: Rate) -> Found:
 
 
 class WholeCases:
-    """Keeps a case in the folder of a batch for each new bug on its page, with the rate that the page shows."""
+    """Keeps a case in the folder of a session for each new bug on its page, with the rate that the page shows."""
 
     def __init__(self, folder: Path, log: Callable[[str], None]) -> None:
         self._folder = folder

@@ -1,4 +1,4 @@
-"""Lists the cases in the folder of a batch. It loads no code, so a downloaded folder is safe to read."""
+"""Lists the cases in the folder of a session. It loads no code, so a downloaded folder is safe to read."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _identity(bug: Bug) -> Bug:
 
 
 def written_in(folder: Path) -> list[WrittenCase]:
-    """Return the cases in the folder of a batch. A damaged one is left out."""
+    """Return the cases in the folder of a session. A damaged one is left out."""
     written = []
     for path in sorted((folder / CASES).glob(f"*{SUFFIX}")):
         with suppress(HarnessError, OSError, ValueError, RecursionError, msgspec.ValidationError):

@@ -6,12 +6,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
+from kingslayer.harness.session.hunt.search import search
 from msgspec.structs import replace
 
 from kingslayer.harness.cluster.registry import system_of
 from kingslayer.harness.run.store import SCHEDULE
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
-from kingslayer.harness.session.hunt.search import search
 from kingslayer.harness.session.journal import open_journal
 from kingslayer.harness.session.pool.driver import drive
 from kingslayer.harness.session.pool.place import ExecutorConfig

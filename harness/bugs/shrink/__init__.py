@@ -1,1 +1,1 @@
-"""Shrinks an invalid run to a small regression test. docs/reference/cases.md explains the method."""
+"""Shrinks an invalid run to a small regression test. shrinker.py explains the method."""

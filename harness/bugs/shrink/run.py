@@ -91,7 +91,7 @@ def shrink(
             measured.
         jobs: number of runs at a time.
         scheduler: the address of a dask scheduler, whose workers do the runs.
-        fleet: the connection to that scheduler of the batch that found the bug.
+        fleet: the connection to that scheduler of the session that found the bug.
         overrun_s: runs that go on for so long after `minutes` are stopped, and the case has the smallest run so far.
         keeps_rare: if the anomaly does not appear again, write the whole run as a case.
 

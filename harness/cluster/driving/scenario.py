@@ -1,6 +1,6 @@
 """Selects the scenarios that fit a system.
 
-These facts of the table [scenario] are used below; docs/reference/scenarios.md has all of them:
+These facts of the table [scenario] are used below; ScenarioSpec has all of them:
 
 - `seeing()`: the workloads that can detect the bug, best first. The suite runs the first `runs`, and those in `also`.
 - `services`: the scenario is for nodes that share a service, such as a database.

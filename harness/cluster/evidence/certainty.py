@@ -42,7 +42,7 @@ HISTORY_BYTES_MAX: Final = 64 << 20
 COPY: Final = ".so-far"
 FETCHED: Final = "fetched.jsonl"
 KNOWN_BUGS: Final = "KINGSLAYER_KNOWN_BUGS"
-"""The environment variable in which a session or a batch tells the child which bugs fail no test."""
+"""The environment variable in which a session tells the child which bugs fail no test."""
 _CHILD: Final = "import sys; sys.path[:] = sys.argv[2:]; from kingslayer.harness.bugs.early_check import main; main()"
 
 

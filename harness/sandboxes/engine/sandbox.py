@@ -59,4 +59,4 @@ class EngineSandbox(Sandbox):
 
 @functools.cache
 def _say_once(text: str) -> None:
-    _log.warning(text)  # batches show no lower level
+    _log.warning(text)  # sessions show no lower level

@@ -1,4 +1,4 @@
-"""Fingerprints the code under test, so that an interrupted batch resumes only if that code is unchanged."""
+"""Fingerprints the code under test, so that an interrupted session resumes only if that code is unchanged."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _COMMENT: Final = re.compile(r"^\s*#.*", re.MULTILINE)
 _DERIVED: Final = ("__pycache__", "node_modules")
 """Other files of the build determine the content of these folders."""
 _OF_RESULTS: Final = (HISTORY, RUNS, f"latest/{HISTORY}", "latest-night", "latest-session")
-"""A folder with such an entry is a run, a batch or a store."""
+"""A folder with such an entry is a run, a session or a store."""
 _PYTEST_CACHE: Final = ".pytest_cache"
 _JUNIT_START_BYTES: Final = 200
 _WRITTEN: Final = b"`kingslayer shrink` wrote this test"
@@ -93,7 +93,7 @@ def _build_below(top: Path) -> Iterator[Path]:
 
 
 def _without_by_products(files: Iterable[Path]) -> Iterator[Path]:
-    """Yield the files that no batch and no pytest has written. Any word of a description may happen to name those."""
+    """Yield the files that no session and no pytest has written. Any word of a description may happen to name those."""
     here = Path.cwd()
 
     @functools.cache
@@ -113,7 +113,7 @@ def _has_results(folder: Path) -> bool:
 
 
 def _is_result(path: Path) -> bool:
-    """Return whether a batch or `triage` writes a file: a mark, a case, a JUnit report, or this command's output."""
+    """Return whether a session or `triage` writes a file: a mark, a case, a JUnit report, or this command's output."""
     if path.name == "known.toml" or path.name.endswith(cases.SUFFIX):
         return True
     with suppress(OSError):

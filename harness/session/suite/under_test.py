@@ -41,7 +41,7 @@ class UnderTest:
         asked: the configuration as the user has given it.
         values: the options that the user gave, by key. Without "nemesis", the suite uses every possible family
             that the system survives.
-        matrix: whether each workload runs under each family alone.
+        matrix, only: as for Catalog.
 
     Attributes:
         config: the configuration from which every run starts.
@@ -49,13 +49,21 @@ class UnderTest:
         selection, reruns: as in SuiteOptions.
     """
 
-    def __init__(self, testbed: Testbed, asked: RunConfig, values: Mapping[str, Any], *, matrix: bool = False) -> None:
+    def __init__(
+        self,
+        testbed: Testbed,
+        asked: RunConfig,
+        values: Mapping[str, Any],
+        *,
+        matrix: bool = False,
+        only: Sequence[str] = (),
+    ) -> None:
         self.testbed = testbed
         self.asked = asked
         self.config = testbed.fill(asked)
         self.given = _replay_options(asked, values, matrix=matrix)
         self.interval_s = values.get("interval")
-        self.catalog = Catalog(testbed, self.config, user_chose_faults="nemesis" in values, matrix=matrix)
+        self.catalog = Catalog(testbed, self.config, user_chose_faults="nemesis" in values, matrix=matrix, only=only)
         self.selection = ""
         self.reruns: Mapping[str, Draw] = {}
 

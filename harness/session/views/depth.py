@@ -1,4 +1,4 @@
-"""Says how deep the search of a batch went: which conditions have met, and at which sites faults have struck."""
+"""Says how deep the search of a session went: which conditions have met, and at which sites faults have struck."""
 
 from __future__ import annotations
 

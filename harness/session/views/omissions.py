@@ -1,4 +1,4 @@
-"""What a batch of runs excused, and what it left unchecked. Sessions, nights and hunts all list both."""
+"""What the runs of a session excused, and what they left unchecked."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A temporary folder for a batch of runs, which is removed even after `kill -9`."""
+"""A temporary folder, which is removed even after `kill -9`."""
 
 from __future__ import annotations
 

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 
 from kingslayer.harness.bugs.shrink import exact_search as search
 from kingslayer.harness.bugs.shrink.cases import Case
 from kingslayer.harness.cli import findings
 from kingslayer.harness.cli.output import Console
 from kingslayer.harness.sandboxes.exact import emulator
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.session.pool import local_executor
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.options.config import RunConfig, Step

@@ -1,4 +1,4 @@
-"""The connection to a dask scheduler, and what a batch knows about its workers."""
+"""The connection to a dask scheduler, and what a session knows about its workers."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _RESUME: Final = "the finished runs are stored; run the same command again to re
 class DaskFleet:
     """The workers of a dask scheduler, and the builds that they have.
 
-    The search, the regression cases and the shrinking of a batch share one fleet. So all of them test the same build,
+    The search, the regression cases and the shrinking of a session share one fleet. So all of them test the same build,
     whatever the user edits meanwhile, and a worker that is left out stays out.
 
     Attributes:

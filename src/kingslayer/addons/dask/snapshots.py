@@ -47,7 +47,7 @@ class _Packed(NamedTuple):
 
 
 class Snapshots:
-    """The snapshots of one batch.
+    """The snapshots of one session.
 
     Attributes:
         batch: the prefix of the names of all these snapshots.

@@ -28,7 +28,6 @@ from kingslayer.addons.libraries.shared.variation import STORE
 from kingslayer.api.errors import AnomalyFound, ContractError, HarnessError, Inconclusive, UsageError, describe
 from kingslayer.harness.cluster import registry, testbeds
 from kingslayer.harness.cluster.configure import configure, with_options
-from kingslayer.harness.cluster.judging.promised import promises_of
 from kingslayer.harness.request import Request
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
@@ -43,7 +42,7 @@ from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function
 from kingslayer.harness.session.suite.plan import SuiteOptions, arguments_of, plan_suite
-from kingslayer.harness.session.suite.scope import scope_of
+from kingslayer.harness.session.suite.under_test import UnderTest
 from kingslayer.harness.session.views.files import HTML
 from kingslayer.harness.session.views.page import page_of
 from kingslayer.history.verdict import Summary
@@ -54,7 +53,6 @@ from kingslayer.options.config import CLUSTER, RunConfig
 from kingslayer.platforms.needs import require_linux
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.primitive import Primitive
-from kingslayer.primitives.registry import own_sentences
 from kingslayer.text.printable import visible
 from kingslayer.workloads.scripts.options import CYCLES, Mode
 
@@ -105,7 +103,7 @@ def _check(job: _Job) -> Summary:
     """Do the planned runs, write their page, and raise the first failure with the name of that page."""
     __tracebackhide__ = True
     testbed = testbeds.Testbed.find(job.config)
-    record = _empty_record(testbed, job.config)
+    record = UnderTest(testbed, job.config, {}, only=[job.config.workload]).empty_record()
     requests = planned_runs(testbed, job.config, job.workers.interval)
     endings: list[_Ending] = []
 
@@ -196,20 +194,6 @@ def planned_runs(testbed: testbeds.Testbed, config: RunConfig, interval_s: float
         scripted = with_options(mix.config, {CYCLES: Mode.FAULTS_UNDER_LOAD.value})
         runs.append(replace(mix, config=replace(scripted, adapts=config.adapts)))
     return runs
-
-
-def _empty_record(testbed: testbeds.Testbed, config: RunConfig) -> SessionRecord:
-    """Return the record of a session that has the promises of the workload, and no run yet."""
-    impossible = testbed.impossible(config)
-    promises = promises_of(testbed.system, config, [config.workload], impossible)
-    system = testbed.fill(config).system_and_version()
-    return SessionRecord(
-        system=system,
-        header=visible(f"{system}, backend {testbed.describe()}, seed {config.seed}"),
-        scope=scope_of(testbed.system, impossible, config.nodes),
-        promises=promises,
-        own_promises=own_sentences(promises),
-    )
 
 
 def _untested(record: SessionRecord, primitive: Primitive) -> list[str]:

@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 from click.testing import CliRunner
+from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 from msgspec.structs import replace
 
 from kingslayer import workloads
@@ -19,7 +20,6 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.session import batch
 from kingslayer.harness.session.hunt import run
-from kingslayer.harness.session.hunt.plan import Hunt, HuntPlan
 from kingslayer.harness.session.journal import RunJournal
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.headroom import Headroom, MachineLoad, look

@@ -1,22 +1,19 @@
 """Which runs of the suite share a cluster."""
 
-from types import SimpleNamespace
-
 import pytest
-from kingslayer.harness.session.attempts import needs_own_cluster
-from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.suite.entry import Function, SuiteTest
-from kingslayer.history.verdict import Summary
-from kingslayer.options.config import RunConfig
 from msgspec.structs import replace
 
 from benchmarks.generated.controls import OVER_STORE
 from kingslayer.clusters.systems.described.system import system_class
-from kingslayer.harness.session.suite import sharing
+from kingslayer.harness.session.attempts import needs_own_cluster
+from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.suite.defaults import RunDefaults
+from kingslayer.harness.session.suite.entry import Function, SuiteTest
 from kingslayer.harness.session.suite.plan import Draw, SuiteOptions, plan_suite
 from kingslayer.harness.session.suite.sharing import group_of, grouped, with_shared_rate
 from kingslayer.history.causes import Cause
+from kingslayer.history.verdict import Summary
+from kingslayer.options.config import RunConfig
 from tests.harness.session.suite.test_suite_plan import plan_of, short_runs
 
 
@@ -81,7 +78,9 @@ def test_the_rate_is_divided_unless_the_user_has_set_it():
 
 def test_other_scenarios_have_no_group():
     run, *_ = groups()["leader-under-fire"]
-    assert not group_of(SuiteTest(Function.SCENARIO, "", "register", "crash-in-rare-write"), plan_of().catalog.system, run.config)
+    assert not group_of(
+        SuiteTest(Function.SCENARIO, "", "register", "crash-in-rare-write"), plan_of().catalog.system, run.config
+    )
 
 
 @pytest.mark.parametrize(
