@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kingslayer.harness.session.outcome import combination
+from kingslayer.harness.session.outcome import Outcome, combination
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.harness.session.pool.pool import Pool
 from kingslayer.harness.session.record import Tolerance
@@ -110,9 +110,9 @@ def _names(series: Sequence[Series]) -> list[str]:
 
 def _search(session: Session, pool: Pool, series: Sequence[Series], *, ends_if_refused: bool) -> None:
     """Run the rows, and log a line for each new run."""
+    if ends_if_refused:
+        session.check = Outcome.require_possible
     is_endless = any(entry.seeds is None for entry in series)
     total = "" if is_endless else f"/{sum(entry.seeds or 0 for entry in series)}"
     for number, outcome in session.new_outcomes(Rows(series, session.journal.seed, session.budget), pool):
-        if ends_if_refused:
-            outcome.require_possible()
         session.log(f"{number}{total}  {outcome.line()}")

@@ -73,7 +73,7 @@ class Outcome(msgspec.Struct, frozen=True):
     @property
     def is_unfit(self) -> bool:
         """Whether the run has only shown that this system cannot have one of its faults."""
-        if self.summary.store or not self.summary.problems:
+        if self.summary.store or self.summary.anomalies or not self.summary.problems:
             return False
         problem = self.summary.problems[0]
         return bool(problem.family) and problem.cause in (Cause.REFUSED, Cause.CONTRACT_BROKEN)

@@ -229,10 +229,11 @@ def _untested(records: Sequence[SessionRecord], tests: Sequence[RecordedTest], *
     untested |= {test.id for test in tests if test.replayed and test.state == "failed"}
 
     runs_by_row = {test.id: [run.outcome for run in test.runs] for test in tests if not test.is_regression_case}
-    if records[0].tolerance is Tolerance.HALF_OF_ALL and runs_by_row:
+    if records[0].tolerance is Tolerance.HALF_OF_ALL:
         of_search = [outcome for runs in runs_by_row.values() for outcome in runs]
         counts = f"{sum(map(is_judged, of_search))} of {amount(len(of_search), 'run')}"
-        runs_by_row = {f"{of_search[0].combination[0]} ({counts})": of_search}
+        system = of_search[0].combination[0] if of_search else "the hunt"
+        runs_by_row = {f"{system} ({counts})": of_search}
     for row, runs in runs_by_row.items():
         if 2 * sum(map(is_judged, runs)) < len(runs) or (is_finished and not runs):
             untested.add(row)

@@ -49,6 +49,7 @@ class Session:
 
     Attributes:
         watch: is called at least twice a second while the session waits, and after each outcome that it has recorded.
+        check: gets each outcome first. If it raises, the session ends without that run, and repeats it on resuming.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Session:
         self.bugs = NewBugs(journal, known, log, knows_published=knows_published) if journal.can_resume else None
         self.budget = Budget(seconds, journal, self.bugs, owes_case=owes_case)
         self.watch: Callable[[], None] = lambda: None
+        self.check: Callable[[Outcome], object] = lambda outcome: None
 
         self.running: dict[Ticket, Running] = {}
         self._waiting: deque[list[Attempts]] = deque()
@@ -219,6 +221,7 @@ class Session:
         request = attempts.due
         assert request is not None
         outcome = replace(outcome, config=request.config, variant=request.variant)  # sharing has changed its rate
+        self.check(outcome)
         attempts.add(outcome)
         if not self._is_final(request, outcome, pool):
             return

@@ -111,6 +111,7 @@ def run_unattended(
                 settings.search(session, pool)
                 if not pool.is_stopped:
                     of_search.close()
+                    session.check = lambda outcome: None  # a case that is refused is only not judged
                     sustained = executor._replace(jobs=settings.headroom.jobs) if settings.headroom else executor
                     is_finished = _follow_up(session, repetitions, store, sustained, settings.to)
             finally:

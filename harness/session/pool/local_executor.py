@@ -152,7 +152,7 @@ class LocalExecutor:
         if config.subject != CLUSTER:
             launch = LAUNCHERS[kind_of(config).launch(config)]
             return launch(config, self._store, shows_progress=self._shows_progress)
-        process = Warm(machines_for(config))
+        process = Warm((config.nodes, frozenset()))
         process.start(Order([config], self._store, keeps_cluster=False))
         return process
 

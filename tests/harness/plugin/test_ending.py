@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import pytest
 
 from kingslayer.harness.plugin.downloads import Downloads
-from kingslayer.harness.session.views import terminal as formats
+from kingslayer.harness.session.views import files
 from tests.harness.plugin.test_manners import BUG, MEMORY, REGISTER, SUITE
 from tests.wording import gives
 
@@ -117,7 +117,7 @@ def test_a_session_that_cannot_write_its_page_does_not_pass(pytester, monkeypatc
     def full_disk(*_):
         raise OSError(errno.ENOSPC, "disk full")
 
-    monkeypatch.setattr(formats, "write", full_disk)
+    monkeypatch.setattr(files, "write", full_disk)
     result = pytester.runpytest(*MEMORY, "--pyargs", REGISTER)
     assert (result.ret, result.parseoutcomes()["passed"]) == (4, 1)
     assert any("disk full" in line for line in result.outlines)

@@ -26,6 +26,7 @@ from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.record import PREFIX, newest_session, read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.views.phrases import headline
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
 from tests.addons.dask.dask_fleet import loopback
@@ -167,7 +168,7 @@ def test_cases_come_after_the_short_suite_and_get_only_a_share(pytester, monkeyp
     written(RUN, bug=STALE, found=Found(hits=1, tries=100))
     pytester.inline_run(*SESSION, "--cluster-full", "--cluster-budget=40s")
     assert ["case" in json.loads(line) for line in journal()] == [False, False, False, False, True]
-    assert "short suite" in overview().headline()
+    assert "short suite" in headline(overview())
 
 
 def test_earlier_failures_fail_even_if_no_time_is_left(pytester, monkeypatch):

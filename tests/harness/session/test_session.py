@@ -7,6 +7,7 @@ from collections import deque
 import pytest
 from msgspec.structs import replace
 
+from kingslayer.api.errors import UsageError
 from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.request import Request
@@ -15,6 +16,7 @@ from kingslayer.harness.session.journal import RunJournal, lines_in
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.harness.session.pool.pool import Ticket
+from kingslayer.harness.session.record import Tolerance
 from kingslayer.harness.session.session import Session
 from kingslayer.harness.session.sources.source import Listed
 from kingslayer.history.causes import Cause
@@ -181,3 +183,17 @@ def test_a_new_bug_gets_the_last_tenth_of_the_budget(tmp_path, monkeypatch):
 def test_the_result_follows_from_the_outcomes_and_the_marks(known, code):
     outcomes = [Outcome(request(1).config, VALID), Outcome(request(2).config, STALE)]
     assert night_of(*outcomes, known=known).exit_code == code
+
+
+def test_a_hunt_without_any_run_does_not_pass():
+    assert night_of(tolerance=Tolerance.HALF_OF_ALL).exit_code == 4
+
+
+def test_a_run_that_ends_its_session_is_not_recorded():
+    """The user removes the cause, and resumes."""
+    pool = FakePool()
+    session = session_on(pool)
+    session.check = lambda outcome: replace(outcome, is_refused=True).require_possible()
+    with pytest.raises(UsageError):
+        verdicts(session, pool, [request(1)])
+    assert session.journal.lines == []
