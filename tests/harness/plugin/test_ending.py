@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 import pytest
 
 from kingslayer.harness.plugin.downloads import Downloads
-from kingslayer.harness.session.views import terminal as formats
+from kingslayer.harness.session.views import files
 from tests.harness.plugin.test_manners import BUG, MEMORY, REGISTER, SUITE
 from tests.wording import gives
 
@@ -81,15 +81,14 @@ def test_a_bug_that_no_test_reports_fails_the_session(pytester):
     """The run is in the journal, as one is that has started ahead of a test which a fixture then skips."""
     pytester.makeconftest("""
         import pytest
-        from kingslayer.harness.plugin.shipped import RunShipped
+        from kingslayer.harness.plugin.suite_tests import SuiteTests
 
         @pytest.fixture(autouse=True)
         def skip_after_the_run(monkeypatch):
-            def run_and_skip(runner, config, execute, replay):
-                execute(config)
+            def skip(*_, **__):
                 pytest.skip("not today")
 
-            monkeypatch.setattr(RunShipped, "_run", run_and_skip)
+            monkeypatch.setattr(SuiteTests, "hand_in", skip)
     """)
     result = pytester.runpytest(*MEMORY, BUG, "--pyargs", REGISTER, "--junitxml=junit.xml")
     assert result.ret == pytest.ExitCode.TESTS_FAILED
@@ -118,7 +117,7 @@ def test_a_session_that_cannot_write_its_page_does_not_pass(pytester, monkeypatc
     def full_disk(*_):
         raise OSError(errno.ENOSPC, "disk full")
 
-    monkeypatch.setattr(formats, "write", full_disk)
+    monkeypatch.setattr(files, "write", full_disk)
     result = pytester.runpytest(*MEMORY, "--pyargs", REGISTER)
     assert (result.ret, result.parseoutcomes()["passed"]) == (4, 1)
     assert any("disk full" in line for line in result.outlines)
