@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -65,8 +66,9 @@ def run_hunt(
 
     def search(session: Session, pool: Pool) -> None:
         of_seed = hunted(hunt, testbed, replace(config, seed=session.journal.seed))  # a resumed hunt keeps its seed
+        session.check = partial(_require_named_faults, hunt)
         progress.begin("hunting")
-        for _ in unless_hopeless(_outcomes(hunt, of_seed, session, pool)):
+        for _ in unless_hopeless(_outcomes(of_seed, session, pool)):
             pass
 
     adapts_jobs = can_look() and not (executor.jobs or executor.scheduler or is_simulated(config))
@@ -117,22 +119,22 @@ def sources_of(tests: Hunted, session: Session, is_over: Callable[[], bool]) -> 
         yield SwarmRuns(plan, tests.of_swarm, journal, is_over)
 
 
-def _outcomes(hunt: Hunt, tests: Hunted, session: Session, pool: Pool) -> Iterator[Outcome]:
-    """Run the sources, and log a line for each new run.
-
-    Raises:
-        UsageError: the running system has refused a fault that the user has named.
-    """
+def _outcomes(tests: Hunted, session: Session, pool: Pool) -> Iterator[Outcome]:
+    """Run the sources, and log a line for each new run."""
     budget = session.budget
     for source in sources_of(tests, session, lambda: budget.is_search_over(budget.run_s())):
         for number, outcome in session.new_outcomes(source, pool):
-            if not outcome.is_unfit:
+            if outcome.is_unfit:
+                session.log("  " + (outcome.summary.error or "").partition("\n")[0])
+            else:
                 session.log(f"{number}  {_line(outcome, outcome.sightings(session.known, with_published=True))}")
                 yield outcome
-            elif {outcome.summary.problems[0].family, *outcome.config.nemesis} & {*hunt.faults}:
-                outcome.require_possible()
-            else:
-                session.log("  " + (outcome.summary.error or "").partition("\n")[0])
+
+
+def _require_named_faults(hunt: Hunt, outcome: Outcome) -> None:
+    """Raise UsageError if the running system has refused a fault that the user has named."""
+    if outcome.is_unfit and {outcome.summary.problems[0].family, *outcome.config.nemesis} & {*hunt.faults}:
+        outcome.require_possible()
 
 
 def _log_choices(tests: Hunted, log: Callable[[str], None]) -> None:

@@ -186,11 +186,13 @@ def test_a_hunt_resumes(monkeypatch):
 
 
 def test_a_family_that_the_user_has_named_must_be_possible(monkeypatch):
-    """Only the running servers may show that it is not."""
-    answer(monkeypatch, "refused")
-    with pytest.raises(UsageError) as caught:
-        hunt(5, faults=("kill",))
-    assert gives(caught.value.message, "kill", "memory")
+    """Only the running servers may show that it is not. The same command then says so again."""
+    configs = answer(monkeypatch, "refused")
+    for _ in range(2):
+        with pytest.raises(UsageError) as caught:
+            hunt(5, faults=("kill",))
+        assert gives(caught.value.message, "kill", "memory")
+    assert configs[0] == configs[1]
 
 
 def test_the_run_that_shows_a_family_to_be_impossible_is_no_error(monkeypatch, capsys):
