@@ -193,8 +193,8 @@ def test_only_the_workloads_that_fit_are_run(tables, fitting, tmp_path):
 def test_a_hunt_chooses_no_cluster_that_is_too_small(top, start, sizes, tmp_path):
     """A command with {others} gets three nodes at least, and only the faults in `survives` are chosen."""
     described(tmp_path, f"{top}\nsurvives = ['kill']\n[server]\nstart = '{start}'\nready = 1\n{CLIENT}{NO_CAS}")
-    configs = chosen(hunt_of(str(tmp_path / "kingslayer.toml")), 40)
-    schedules = [testbeds.Testbed.find(config).prepare(config, Quiet()).schedule for config in configs]
+    configs = chosen(hunt_of(str(tmp_path / "kingslayer.toml")), 150)
+    schedules = [testbeds.Testbed.find(config).prepare(config, Quiet()).schedule for config in configs[:20]]
     assert {config.workload for config in configs} == {"register"}
     assert {step.kind for schedule in schedules for step in schedule.steps} == {"kill"}
     assert {config.nodes for config in configs} == sizes

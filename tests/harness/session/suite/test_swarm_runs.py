@@ -86,7 +86,7 @@ def test_the_weights_name_only_what_exists():
 def test_a_size_is_between_the_least_of_the_system_and_that_of_the_session(nodes, nodes_min, sizes, monkeypatch):
     memory = find_system("memory")
     monkeypatch.setattr(memory, "info", dataclasses.replace(memory.info, nodes_min=nodes_min))
-    assert {request.config.nodes for request in requests_of(night("memory", nodes=nodes), 80)} == sizes
+    assert {request.config.nodes for request in requests_of(night("memory", nodes=nodes), 250)} == sizes
 
 
 def test_a_long_absence_has_the_load_that_fills_a_log():
