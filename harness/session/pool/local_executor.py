@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from kingslayer.api.errors import UsageError
+from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.border import ByName
 from kingslayer.harness.sandboxes.exact.choice import guests_max
 from kingslayer.harness.session.outcome import Outcome
@@ -158,7 +158,10 @@ class LocalExecutor:
 
     def run_with_riders(self, config: RunConfig, riders: Sequence[RunConfig]) -> list[Outcome]:
         """Execute a run in a warm process, together with others that share its cluster. Its outcome comes first."""
-        warm = self._warm(machines_for(config, self._usual_parts))
+        try:
+            warm = self._warm(machines_for(config, self._usual_parts))
+        except HarnessError as error:  # its faults cannot be planned, which concerns only these runs
+            return [Outcome.of_exception(run, error) for run in (config, *riders)]
         warm.start(Order([config, *riders], self._store, self._usual_parts))
         outcome = self._await(config, warm)
         outcomes = [outcome, *(replace(of_rider, seconds=outcome.seconds) for of_rider in warm.of_riders)]

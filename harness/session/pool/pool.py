@@ -11,7 +11,6 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from typing import Final, Protocol, Self, runtime_checkable
 
-from kingslayer.api.errors import ClusterError, HarnessError
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.subjects import kind_of
 from kingslayer.options.config import RunConfig
@@ -164,15 +163,10 @@ class RunPool:
 
     def _execute(self, configs: Sequence[RunConfig]) -> list[Outcome]:
         host, *riders = configs
-        try:
-            if riders:
-                assert isinstance(self._executor, SharesClusters)
-                return self._executor.run_with_riders(host, riders)
-            outcome = self._executor.run(host)
-        except ClusterError:  # the workers are lost
-            raise
-        except HarnessError as error:  # such as faults that cannot be planned, which concerns only these runs
-            return [Outcome.of_exception(config, error) for config in configs]
+        if riders:
+            assert isinstance(self._executor, SharesClusters)
+            return self._executor.run_with_riders(host, riders)
+        outcome = self._executor.run(host)
         return [outcome] if outcome else []
 
     def ended(self) -> list[Ticket]:

@@ -148,6 +148,7 @@ def is_listed(outcome: Outcome) -> bool:
 
 
 def runs_of_night(result: SessionResult) -> str:
+    """Return a sentence that counts the runs of a night or a hunt by verdict."""
     return f"Runs in {result.minutes:g} min: {counted(result.verdicts)}."
 
 

@@ -120,6 +120,7 @@ def night_text(result: SessionResult, items_max: int | None = None) -> str:
 
 
 def night_lines(result: SessionResult, items_max: int | None) -> list[str]:
+    """Return the lines of `night_text`."""
     by_category = {
         "NEW": _new_bugs(result),
         "note": [finding.resemblance for finding in result.new if finding.resemblance],

@@ -19,7 +19,7 @@ from kingslayer.harness.sandboxes.exact import emulator
 from kingslayer.harness.session.pool import local_executor
 from kingslayer.options.config import RunConfig, Step
 from kingslayer.text import progress
-from tests.harness.session.hunt.planned import chosen, hunt_of
+from tests.harness.session.planned import chosen, hunt_of
 
 
 def test_a_real_failure_is_first_tried_on_a_cluster_that_suits_the_guest():

@@ -18,7 +18,7 @@ from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Anomaly, Summary
-from tests.harness.session.night.test_night import RUNS, answer, night
+from tests.harness.session.test_night import RUNS, answer, night
 from tests.regression_cases import written
 
 LOCKS = """

@@ -22,7 +22,7 @@ from kingslayer.harness.cluster.trial.following import Following
 from kingslayer.harness.cluster.trial.run import try_facet
 from kingslayer.harness.run.observer import Quiet
 from tests.clusters.systems.described.described import NODES, described
-from tests.harness.session.hunt.planned import chosen, hunt_of
+from tests.harness.session.planned import chosen, hunt_of
 from tests.harness.silent import Silent
 from tests.support.real.stand_in import BY_VALUE, BY_VERSION, CLIENT, LOG, NO_CAS, QUEUE, StandIn
 

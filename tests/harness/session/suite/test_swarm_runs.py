@@ -26,7 +26,7 @@ from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import shipped
 from kingslayer.options.config import RunConfig
-from tests.harness.session.hunt.planned import swarm_runs
+from tests.harness.session.planned import swarm_runs
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from kingslayer.harness.session.sources.source import Listed
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.schedule.run_plan import families_of
 from kingslayer.options.config import RunConfig
-from tests.harness.session.hunt.planned import chosen, hunt_of
+from tests.harness.session.planned import chosen, hunt_of
 from tests.source import ROOT
 from tests.wording import gives
 
