@@ -87,25 +87,13 @@ class Session:
             ClusterError: the pool's workers cannot be reached.
             OSError: the journal cannot be written.
         """
-        self.running.clear()
-        self._waiting.clear()
-        self._done.clear()
-        while True:
-            may_have_more = self._start_runs(source, pool)
-            yield from self._take_done(source)
-            if not (self.running or may_have_more):
-                break
-            for ticket in pool.ended():
-                self._end_runs(self.running.pop(ticket).group, ticket.result(), pool)
-            yield from self._take_done(source)
-            self.watch()
-
-        while self._waiting:
-            for attempts in self._waiting.popleft():
-                if attempts.due and attempts.set_aside and not pool.is_stopped:
-                    self._record(attempts, attempts.set_aside, pool)
-                self._done.append(attempts)
-        yield from self._take_done(source)
+        try:
+            yield from self._until_idle(source, pool)
+            yield from self._give_up_waiting(source, pool)
+        finally:  # after an error, nothing is left for the next source
+            self.running.clear()
+            self._waiting.clear()
+            self._done.clear()
 
     def new_outcomes(self, source: Source, pool: Pool) -> Iterator[tuple[int, Outcome]]:
         """Do as `run` does, and yield each outcome that the journal gets, with its number there."""
@@ -154,6 +142,27 @@ class Session:
             if not self.bugs.shrink(unshrunk[0], seconds, to, executor):
                 return False
         return True
+
+    def _until_idle(self, source: Source, pool: Pool) -> Iterator[Attempts]:
+        """Keep the pool busy, until no run is under way and none can start."""
+        while True:
+            may_have_more = self._start_runs(source, pool)
+            yield from self._take_done(source)
+            if not (self.running or may_have_more):
+                return
+            for ticket in pool.ended():
+                self._end_runs(self.running.pop(ticket).group, ticket.result(), pool)
+            yield from self._take_done(source)
+            self.watch()
+
+    def _give_up_waiting(self, source: Source, pool: Pool) -> Iterator[Attempts]:
+        """Yield the requests whose next attempt has not started, with the outcomes that they have."""
+        while self._waiting:
+            for attempts in self._waiting.popleft():
+                if attempts.due and attempts.set_aside and not pool.is_stopped:
+                    self._record(attempts, attempts.set_aside, pool)
+                self._done.append(attempts)
+        yield from self._take_done(source)
 
     def _start_runs(self, source: Source, pool: Pool) -> bool:
         """Fill the pool. Return whether requests may be left for which it has had no room."""
