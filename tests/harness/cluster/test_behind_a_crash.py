@@ -2,10 +2,14 @@
 
 import json
 import shutil
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.generated.behind_a_crash import SOURCE
+from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.history.op import WAIT
 from tests.clusters.systems.described.test_described import kingslayer
 from tests.support.real.judged import judged, scheduled
@@ -42,13 +46,18 @@ def test_a_quiet_bug_is_found_behind_a_crash_whose_replay_ends_at_it(folder):
     assert len(json.loads((folder / "store/latest/verdict.json").read_text())["faults"]) == 1
 
 
-def test_a_case_does_not_wait_for_the_server_that_its_own_crash_has_ended(folder):
+def test_a_case_does_not_wait_for_the_server_that_its_own_crash_has_ended(folder, monkeypatch):
     """A known crash proves nothing new, so no early check would end that wait."""
     scenario = '[scenario]\nmistake = "-"\nreaches = "-"\nnodes_min = 1\nin_seconds = true\n'
     (folder / "faults.toml").write_text(scenario + PAUSE.format(0))
-    own_crash = "--own-crash=server: store.c:#: tick: Assertion `ok' failed."
-    summary = invalid(folder, "--option=loud=after-pause", own_crash)
-    events = map(json.loads, (folder / summary["store"] / "history.jsonl").read_text().splitlines())
+    monkeypatch.chdir(folder)
+    values = {"nodes": 1, "backend": "netns", "rate": 30.0, "concurrency": 4, "seed": 1, "time_limit": 16.0}
+    config = configure("kingslayer.toml", values | {"nemesis": ("faults.toml",), "options": {"loud": "after-pause"}})
+    with ExecutorConfig(1).pool(folder / "store", print) as pool:
+        (outcome,) = pool.in_order([replace(config, own_crash="server: store.c:#: tick: Assertion `ok' failed.")])
+
+    assert outcome.summary.verdict == "invalid"
+    events = map(json.loads, Path(outcome.summary.store, "history.jsonl").read_text().splitlines())
     (gave_up,) = (event["value"] for event in events if event["f"] == WAIT)
     assert gives(gave_up["what"], "no fault left")
 
