@@ -67,7 +67,7 @@ def _sides(*sides: Iterable[str]) -> Grudge:
     """Return a partition in which each given group of nodes is cut off from all other groups, in both directions."""
     groups = [frozenset(side) for side in sides]
     everyone = frozenset().union(*groups)
-    return {node: everyone - side for side in groups for node in side}
+    return {node: everyone - side for side in groups for node in sorted(side)}  # nodes are cut in this order
 
 
 def _halves(nodes: list[str], leader: str | None) -> Grudge:

@@ -108,3 +108,9 @@ def test_small_clusters_have_fewer_shapes(count: int, missing: set[str]) -> None
     """A shape is not possible if it would cut nothing, or would be the same as another one."""
     assert set(SHAPES) - set(possible_shapes(count)) == missing
     assert possible_shapes(4) == list(SHAPES)
+
+
+def test_the_nodes_of_a_side_come_in_an_order_that_no_hash_seed_changes():
+    """They are cut in this order, so a simulated run depends on it."""
+    names = [f"n{number}" for number in range(1, 10)]
+    assert [*grudge("halves", names)] == names
