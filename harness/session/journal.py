@@ -261,6 +261,11 @@ def _unfinished(store: Path, night: msgspec.Struct, build: str, prefix: str) -> 
     for path in sorted(store.glob(f"{prefix}*/{UNFINISHED}"), reverse=True):
         with suppress(OSError, msgspec.DecodeError):
             start = decoded(stored_paths.file_inside(path.parent, UNFINISHED).read_bytes(), _Start, path)
-            settings = msgspec.to_builtins(msgspec.convert(start.night, type(night)))
-            if (settings, start.build, start.kingslayer) == (msgspec.to_builtins(night), build, VERSION):
+            settings = _as_stored(msgspec.convert(start.night, type(night)))
+            if (settings, start.build, start.kingslayer) == (_as_stored(night), build, VERSION):
                 yield path.parent, start.seed
+
+
+def _as_stored(settings: msgspec.Struct) -> object:
+    """Return settings as they come back from JSON, in which a tuple has become a list."""
+    return msgspec.json.decode(msgspec.json.encode(settings))
