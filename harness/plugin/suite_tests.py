@@ -202,7 +202,7 @@ class SuiteTests:
     def require_workers(self, ahead: Ahead) -> None:
         """Raise if dask has run nothing. Otherwise the user's own tests alone could make the session green."""
         session = self.cluster.session
-        is_idle = not (session.journal.lines or session.running or ahead.pool.is_stopped)
+        is_idle = not (session.journal.outcomes or session.running or ahead.pool.is_stopped)
         if self._address and is_idle and session.is_late(ahead.source):
             raise ClusterError("no dask worker took a run before the budget was over", "start the workers first")
 

@@ -108,6 +108,8 @@ class Tally:
 
         if is_cluster_test and options.reports_results(self._config):
             recorder.begin()
+            if report.when == "teardown":
+                recorder.end_test(test)
             recorder.save(is_urgent=report.failed)
             recorder.show_bugs(run.outcome for run in so_far.runs if report.failed)
 

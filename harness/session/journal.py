@@ -39,12 +39,21 @@ class _Start(msgspec.Struct):
 
 
 class JournalLine(msgspec.Struct, omit_defaults=True):
-    """A finished run. `case` is the key of its regression case, and `label` names its test of the suite."""
+    """A finished run.
+
+    Attributes:
+        case: the key of its regression case.
+        label: the seed offset and the id of its test of the suite.
+        own_test: the id of the user's test that has done it. Such a run is here only if it has a new anomaly.
+        is_caught: that test has caught the anomaly, which takes back the earlier line of the same run.
+    """
 
     elapsed_s: float
     outcome: Outcome
     case: str = ""
     label: str = ""
+    own_test: str = ""
+    is_caught: bool = False
 
     @classmethod
     def of(cls, request: Request, outcome: Outcome, elapsed_s: float) -> JournalLine:
@@ -87,7 +96,7 @@ class RunJournal:
     Attributes:
         seed: the seed of the session.
         lines: all finished runs, in order of completion.
-        outcomes: their outcomes, except those of regression cases.
+        outcomes: their outcomes, except those of regression cases and of the user's own tests.
         of_cases: the outcomes of each regression case.
         elapsed_s: the session's running time when the last run finished.
     """
@@ -141,7 +150,7 @@ class RunJournal:
         self.lines.append(line)
         if line.case:
             self.of_cases.setdefault(line.case, []).append(line.outcome)
-        else:
+        elif not line.own_test:
             self.outcomes.append(line.outcome)
             self._by_key[key_of(line.outcome.config)] = line.outcome
 
@@ -151,8 +160,15 @@ class RunJournal:
         Raises:
             OSError: it cannot be written, and the session may have to resume from it.
         """
-        self.elapsed_s = self.now_s()
-        line = JournalLine.of(request, outcome, self.elapsed_s)
+        self._append(JournalLine.of(request, outcome, self.now_s()))
+
+    def add_own(self, test: str, outcome: Outcome, *, is_caught: bool = False) -> None:
+        """Add a run of a user's test, so that no kill loses its anomaly. With a full disk, its report must do."""
+        with suppress(OSError):
+            self._append(JournalLine(self.now_s(), outcome, own_test=test, is_caught=is_caught))
+
+    def _append(self, line: JournalLine) -> None:
+        self.elapsed_s = line.elapsed_s
         self._keep(line)
         if self._folder is None:
             return

@@ -48,8 +48,11 @@ class Tolerance(Enum):
     BY_TEST = "by test"
     """Each test has decided that for its runs."""
     HALF_OF_ROW = "half of each row"
+    """As in a night."""
     HALF_OF_ALL = "half of all"
+    """As in a hunt."""
     NONE = "none"
+    """As in a campaign from flags."""
 
 
 class RecordedRun(msgspec.Struct, frozen=True):
@@ -58,13 +61,14 @@ class RecordedRun(msgspec.Struct, frozen=True):
     Attributes:
         test: the id of the test that repeats it, as pytest accepts that id.
         is_known: all its anomalies are documented bugs.
-        is_unreported: only the journal has it, so how its test has ended says nothing about it.
+        stands_alone: its test cannot have caught its anomalies, because only the journal has it, or because it is a
+            run of the suite.
     """
 
     outcome: Outcome
     is_scenario: bool = False
     is_known: bool = False
-    is_unreported: bool = False
+    stands_alone: bool = msgspec.field(default=False, name="is_unreported")
     test: str = ""
 
     @classmethod
@@ -123,7 +127,7 @@ class RecordedTest(msgspec.Struct, frozen=True):
 
     Attributes:
         why: the message of its failure or skip.
-        marks: the anomalies that it names with `expect_anomaly`.
+        marks: its own, besides the project's: the anomalies that it names with `expect_anomaly`.
         is_idle: it has neither started the cluster nor asked for the fixture `cluster`.
     """
 
@@ -134,6 +138,11 @@ class RecordedTest(msgspec.Struct, frozen=True):
     replayed: Replayed | None = None
     marks: tuple[Known, ...] = ()
     is_idle: bool = False
+
+    @property
+    def expects_anomaly(self) -> bool:
+        """Whether it has caught one. Then it would also have caught that of an attempt which was interrupted."""
+        return self.state in ("passed", "xfailed") and any(run.verdict == "invalid" for run in self.runs)
 
     @property
     def is_regression_case(self) -> bool:
@@ -167,7 +176,8 @@ class SessionRecord(msgspec.Struct, frozen=True, kw_only=True):
         promises: what the system promises, each with the change without which it cannot be tested here, if any.
         own_promises: the sentence of each of those that a user has added.
         is_whole: the short suite or more ran to its end, with its usual load.
-        known: the open cases, and the entries of known.toml.
+        tests: session.json calls them `cases`.
+        known: the project's marks: the open cases, and the entries of known.toml.
         tried: the results of shrinking the new bugs.
         cut: for how many tests of the short suite the budget left no time.
         knows_published: whether the bugs in docs/findings.md count as known.
@@ -261,19 +271,23 @@ def with_journal(record: SessionRecord, lines: Sequence[JournalLine]) -> Session
     reported = {_identity(run.outcome) for test in record.tests for run in test.runs}
     # The test of a regression case reports only the runs that decide it.
     has_reported_cases = record.exit_code is not None and not record.stopped
+    caught = {line.outcome.summary.store for line in lines if line.is_caught}
     unreported = defaultdict(list)
     for line in lines:
         outcome = line.outcome
+        name = _test_of(line, record)
+        test = tests.get(name, RecordedTest(name, "not run", UNREACHED))
+        if line.own_test and (outcome.summary.store in caught or test.expects_anomaly):
+            continue
         if (line.case and has_reported_cases) or (line.test and outcome.is_unfit):
             continue
         # A night shows a bug even if its folder is gone, and tells its runs by their folders.
         if record.has_tests and outcome.summary.store and not os.path.exists(outcome.summary.store):
             outcome = replace(outcome, summary=replace(outcome.summary, store=None))
 
-        name = _test_of(line, record)
-        was_skipped = name in tests and tests[name].state == "skipped" and outcome.summary.verdict == "error"
+        was_skipped = test.state == "skipped" and outcome.summary.verdict == "error"
         if not was_skipped and reported.isdisjoint([_identity(outcome), _identity(line.outcome)]):
-            unreported[name].append(_unreported_run(outcome, record, is_of_case=bool(line.case)))
+            unreported[name].append(_unreported_run(replace(line, outcome=outcome), test, record))
 
     for name, runs in unreported.items():
         test = tests.get(name, RecordedTest(name, "not run", UNREACHED))
@@ -291,14 +305,18 @@ def _test_of(line: JournalLine, record: SessionRecord) -> str:
     """Return the id of the test that would have reported a run, or the name of its row."""
     if line.case:
         return _UNREPORTED_CASES
+    if line.own_test:
+        return line.own_test
     if not record.has_tests:
         return " ".join(line.outcome.combination)
     return FURTHER_SEEDS if line.seed_offset else line.test
 
 
-def _unreported_run(outcome: Outcome, record: SessionRecord, *, is_of_case: bool) -> RecordedRun:
-    sightings = outcome.sightings(record.known, with_published=record.knows_published or is_of_case)
+def _unreported_run(line: JournalLine, test: RecordedTest, record: SessionRecord) -> RecordedRun:
+    outcome = line.outcome
+    with_published = not line.own_test and (record.knows_published or bool(line.case))
+    sightings = outcome.sightings([*test.marks, *record.known], with_published=with_published)
     may_hide_more = record.has_tests and outcome.summary.has_crashed  # a night counts that crash as untested
-    if not is_of_case and record.system not in ("", outcome.config.system_and_version()):
+    if line.test and record.system not in ("", outcome.config.system_and_version()):
         outcome = replace(outcome, name=record.system)
-    return replace(RecordedRun.of(outcome, [] if may_hide_more else sightings), is_unreported=True)
+    return replace(RecordedRun.of(outcome, [] if may_hide_more else sightings), stands_alone=True)

@@ -26,7 +26,7 @@ from kingslayer.harness.session.record import (
     SessionRecord,
     with_journal,
 )
-from kingslayer.harness.session.result import SessionResult, result_of, short_id
+from kingslayer.harness.session.result import SessionResult, result_of, short_id, state_of
 from kingslayer.harness.session.session import Session
 from kingslayer.harness.session.suite.entry import LEFT, UNFIT
 from kingslayer.harness.session.suite.rules import OVER_BUDGET
@@ -107,6 +107,13 @@ class Recorder:
         earlier = [run for run in entry.runs if run.outcome.summary.store not in (None, *folders)]
         self.tests[test] = replace(entry, runs=(*earlier, *runs), marks=so_far.marks, replayed=so_far.replayed)
 
+    def end_test(self, test: str) -> None:
+        """Tell the journal which of its anomalies a user's test has caught."""
+        entry = self.expect(test)
+        for run in entry.runs:
+            if state_of(entry, run) == "expected":
+                self._session.journal.add_own(entry.id, run.outcome, is_caught=True)
+
     def record(self) -> SessionRecord:
         """Return the record so far. It lacks the runs that only the journal has."""
         assert self._frame is not None
@@ -156,7 +163,7 @@ class Recorder:
         """Write the page again if it lacks a bug of these runs, or of those that the journal has got."""
         lines = self._session.journal.lines[self._lines_seen :]
         self._lines_seen += len(lines)
-        outcomes = [*outcomes, *(line.outcome for line in lines if not line.case)]
+        outcomes = [*outcomes, *(line.outcome for line in lines if line.test)]
         sightings = (seen for run in outcomes for seen in run.sightings(self._session.known, with_published=True))
         bugs = {repr(Bug.of(seen.traits)) for seen in sightings if not seen.known}
         if self.has_begun and not bugs <= self._shown_bugs:

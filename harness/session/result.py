@@ -1,6 +1,7 @@
 """`result_of`: the one function that makes the result of a session from its outcomes and its marks.
 
-The exit code, the terminal, the page and JUnit only show that result.
+The exit code, the terminal, the page and JUnit only show that result. pytest can also fail for reasons of its own, such
+as a failed unit test, so its final exit code is part of the record.
 """
 
 from __future__ import annotations
@@ -59,6 +60,10 @@ class Status(Enum):
 
 class SessionResult(Findings, frozen=True, kw_only=True):
     """The result of one session, or of several, such as the shards of a CI job.
+
+    Its base class in findings.py has the bugs. Three lists keep a session without any from passing: `untested` has the
+    systems or rows with too few judged runs, `hindered` the systems whose known bugs have stopped most faults, and
+    `evaded` is described below.
 
     Attributes:
         tests: a test that one shard left to another appears once.
@@ -199,7 +204,9 @@ def _sightings(
         note = f"expected by {test.id}" if state == "expected" else test.why
         test_excuse = Known(config.system, config.version, note=note)
         return [sighting._replace(known=sighting.known or test_excuse) for sighting in sightings]
-    if all(sighting.known for sighting in sightings):  # the run counts as invalid, so its test excuses none
+    # Marks match all its anomalies, and yet it has failed its test: it was cut short, or a user's test has found a
+    # published bug. So they count as new.
+    if all(sighting.known for sighting in sightings):
         return [sighting._replace(known=None) for sighting in sightings]
     return sightings
 
@@ -241,7 +248,8 @@ def _untested(records: Sequence[SessionRecord], tests: Sequence[RecordedTest], *
 
 
 def _has_used_cluster(test: RecordedTest) -> bool:
-    return test.state in ("passed", "xfailed") and (bool(test.runs) or not test.is_idle)
+    """Return whether a test counts although none of its runs was judged. An xfail may cover any error of a run."""
+    return (test.state == "passed" and bool(test.runs)) or (test.state in ("passed", "xfailed") and not test.is_idle)
 
 
 def _by_design(sightings: Sequence[BugSighting]) -> str:
@@ -355,7 +363,7 @@ def state_of(test: RecordedTest, run: RecordedRun) -> str:
     # A skipped test of the suite may have a run that it never looked at. A user's test has seen each of its runs.
     has_skipped_itself = test.state == "skipped" and short_id(test) == test.id
     has_caught = test.state in ("passed", "xfailed") or has_skipped_itself
-    return "expected" if verdict == "invalid" and has_caught and not (run.is_unreported or is_cut_short) else verdict
+    return "expected" if verdict == "invalid" and has_caught and not (run.stands_alone or is_cut_short) else verdict
 
 
 def label_of(test: RecordedTest, run: RecordedRun) -> str:

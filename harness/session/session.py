@@ -6,6 +6,9 @@
 
 pytest, `hunt`, `campaign` and `Workers.check` only choose the sources and the pool. A session has no thread: the pool
 executes the runs, and the session hands them out and takes them back while its caller iterates over `run`.
+
+The pool sends a request's `config` to a child process, where cluster/testbeds.py starts the run loop.
+The `Attempts` at a request are its outcomes so far, and the attempt that is still `due`; see attempts.py.
 """
 
 from __future__ import annotations
@@ -45,9 +48,11 @@ class Session:
         known: the marks.
         seconds: the time budget.
         knows_published: whether the bugs in docs/findings.md count as known.
-        owes_case: as for Budget.
+        owes_case: whether the first bug is shrunk for a moment even past the budget.
 
     Attributes:
+        budget: shares the time among runs, regression cases and shrinking.
+        bugs: the new bugs so far, and their cases.
         watch: is called at least twice a second while the session waits, and after each outcome that it has recorded.
         check: gets each outcome first. If it raises, the session ends without that run, and repeats it on resuming.
     """
@@ -75,7 +80,7 @@ class Session:
         self._waiting: deque[list[Attempts]] = deque()
         self._done: deque[Attempts] = deque()
         self._cancelled: set[bytes] = set()
-        self._has_begun = bool(journal.lines)
+        self._has_begun = bool(journal.outcomes or journal.of_cases)
 
     def run(self, source: Source, pool: Pool) -> Iterator[Attempts]:
         """Execute the requests of a source, and yield each when no further attempt will come.

@@ -218,6 +218,6 @@ def _record(settings: Unattended, session: Session, *, is_finished: bool) -> Ses
 def _as_test(repetition: Repetition) -> RecordedTest:
     """Return a case with its runs. As under pytest, it fails if they cannot be judged, unless the time ended first."""
     has_failed = repetition.answer == "not judged" and not repetition.wants_run
-    runs = tuple(replace(run, is_unreported=True) for run in runs_of_case(repetition))
+    runs = tuple(replace(run, stands_alone=True) for run in runs_of_case(repetition))
     name = f"case {repetition.case.as_known().source}"
     return RecordedTest(name, "failed" if has_failed else "passed", runs=runs, replayed=Replayed.of(repetition))

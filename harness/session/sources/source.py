@@ -15,13 +15,13 @@ class Source(Protocol):
     """Chooses requests for `Session.run`."""
 
     def take(self) -> Sequence[Request]:
-        """Return the requests for the next cluster. With none, the session asks again after each run under way."""
+        """Return the requests for the next cluster. The source ends if it has none while no run is under way."""
 
     def learn(self, request: Request, outcomes: Sequence[Outcome]) -> None:
         """Note how the attempts at a request have ended. There are none if it was stopped first."""
 
     def is_late(self) -> bool:
-        """Return whether no further run may begin, not even a second attempt."""
+        """Return whether its time is over, also for second attempts. A fresh session still fills its pool once."""
 
 
 class Listed:

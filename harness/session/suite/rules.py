@@ -89,7 +89,7 @@ class SuiteRules:
             sightings = sightings_for_test(result, self._known, with_published=True) if result else []
             store_tickets(sightings)
             as_run = replace(outcome, config=result.record.config) if result else outcome
-            runs.append(RecordedRun.of(as_run, sightings, request.test))
+            runs.append(replace(RecordedRun.of(as_run, sightings, request.test), stands_alone=True))
 
         conclusion = self._of_last(request, last, result, sightings)
         if conclusion.meaning is Meaning.INCONCLUSIVE:

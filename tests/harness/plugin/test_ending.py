@@ -133,3 +133,32 @@ def test_a_slow_step_is_named_ever_less_often(capfd, monkeypatch):
             handler.emit(logging.makeLogRecord({"msg": "building", "since_s": 1.0}))
     os.close(handler._stderr)
     assert capfd.readouterr().err.splitlines() == [f"cluster: building ({minutes} min)" for minutes in (1, 2, 4)]
+
+
+def test_a_wrapper_cannot_swallow_an_anomaly_of_the_suite(pytester):
+    pytester.makeconftest("""
+        import contextlib, pytest
+
+        @pytest.fixture
+        def run_workload(run_workload):
+            def swallowing(*arguments, **keywords):
+                with contextlib.suppress(Exception):
+                    run_workload(*arguments, **keywords)
+
+            return swallowing
+    """)
+    result = pytester.runpytest(*MEMORY, BUG, "--pyargs", REGISTER)
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    assert any(line.startswith("found: ") for line in result.outlines)
+
+
+def test_an_xfail_over_a_run_without_a_verdict_is_no_evidence(pytester):
+    pytester.makepyfile("""
+        import pytest
+
+        @pytest.mark.xfail
+        def test_it(run_workload):
+            run_workload("register", rate=0.01, time_limit=1)
+    """)
+    result = pytester.runpytest(*MEMORY)
+    assert (result.ret, result.parseoutcomes()) == (pytest.ExitCode.TESTS_FAILED, {"xfailed": 1})

@@ -26,6 +26,7 @@ from kingslayer.harness.session.night import run_night
 from kingslayer.harness.session.record import PREFIX, newest_session, read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.session import Session
+from kingslayer.harness.session.suite.hunted import Hunt
 from kingslayer.harness.session.views.phrases import headline
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
@@ -468,3 +469,45 @@ def test_a_session_refuses_a_fact_outside_of_the_info(pytester):
     result = pytester.runpytest_subprocess("--cluster=1", "--cluster-system=mine:Mine", "--collect-only")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     assert "Mine has attributes: extends" in result.stderr.str()
+
+
+RARE = """
+import contextlib, os, kingslayer
+
+def test_own(run_workload):
+    is_first = "FIRST" in os.environ
+    try:
+        with contextlib.suppress({caught}):
+            run_workload("register", options={{"bug": "stale-reads"}} if is_first else {{}})
+    finally:
+        if is_first and {dies_in_test}:
+            os.kill(os.getpid(), 9)
+
+def test_own_later(run_workload):
+    if "FIRST" in os.environ:
+        os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.parametrize(
+    ("caught", "dies_in_test", "new_bugs"), [("", True, 1), ("", False, 1), ("kingslayer.AnomalyFound", False, 0)]
+)
+def test_a_resumed_session_keeps_the_rare_bug_of_an_own_test(pytester, monkeypatch, caught, dies_in_test, new_bugs):
+    pytester.makepyfile(test_own=RARE.format(caught=caught, dies_in_test=dies_in_test))
+    words = (*JOB, "--cluster-seed=7", "test_own.py")
+    monkeypatch.setenv("FIRST", "yes")
+    killed(pytester, *words)
+    folder = LATEST.resolve()
+    assert len(overview().new) == new_bugs
+
+    monkeypatch.delenv("FIRST")
+    assert (pytester.inline_run(*words).ret, LATEST.resolve()) == (new_bugs, folder)
+    assert len(triage.new_findings(LATEST)) == new_bugs
+
+
+def test_settings_with_a_tuple_find_their_journal_again():
+    hunt = Hunt("memory", values={"beside": ()})
+    with open_journal(Path("store"), hunt, 1) as first:
+        pass
+    with open_journal(Path("store"), hunt, 2) as second:
+        assert (second.folder, second.seed) == (first.folder, 1)
