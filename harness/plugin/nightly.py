@@ -49,7 +49,7 @@ class Nightly:
         runs = handed_in.of_item(item).runs
         if report.failed:
             self._failures.add(key, visible(report.longreprtext), runs if report.when == "call" else ())
-        elif message := self._failures.earlier(key, runs):
+        elif message := self._failures.earlier(key):
             report.outcome = "failed"
             report.longrepr = f"This test failed before the session was interrupted.\n{message}"
             vars(report).pop("wasxfail", None)
