@@ -8,12 +8,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kingslayer.api.errors import HarnessError, describe
-from kingslayer.api.protocols import Checker
 from kingslayer.harness.run.doubts import with_doubts
 from kingslayer.harness.run.signals.computing import interruptible
 from kingslayer.history import checks
@@ -23,6 +22,9 @@ from kingslayer.history.lines import without_collections
 from kingslayer.history.op import STATUS
 from kingslayer.history.verdict import Anomaly, Verdict, merge
 from kingslayer.text.quoting import command_line
+
+if TYPE_CHECKING:
+    from kingslayer.api.protocols import Checker  # it loads asyncio, which would slow down `check`
 
 CRASH_LOG: Final = "KINGSLAYER_CRASH_LOG"
 """An environment variable that names a file, to which each crash of a checker is appended."""
