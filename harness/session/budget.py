@@ -49,7 +49,7 @@ class Budget:
         return self.seconds < math.inf
 
     def reserve_for_cases(self, count: int) -> None:
-        """Keep a share of the time for so many regression cases."""
+        """Keep a share of the time for `count` regression cases."""
         self.cases_s = min(self.cases_s_max, CASE_S * count)
 
     def left_s(self) -> float:
@@ -83,7 +83,7 @@ class Budget:
         return bool(self._bugs and self._bugs.tried)
 
     def for_next_bug_s(self, bugs_left: int) -> float:
-        """Return how long the next of so many bugs may be shrunk; 0 if that is not worth a try."""
+        """Return the time for shrinking the next bug, or 0 if too little is left to try."""
         left_s = self.left_s()
         if self._owes_case and not self.has_begun_shrinking:
             least_s = FIRST_S_MIN

@@ -77,7 +77,7 @@ def run_campaign(
     log: Callable[[str], None],
     report: Callable[[SessionResult], None] = lambda result: None,
 ) -> SessionResult:
-    """Run or resume each row with so many seeds, or else until the time is over, or else once."""
+    """Run or resume each row: for the given number of seeds, else until the time is over, else once."""
     distinct = {row.command(): row for row in rows}
     seeds = seeds or (None if seconds else 1)
     series = [Series(config, seeds, 1.0) for config in distinct.values()]

@@ -42,7 +42,7 @@ class Plan:
         may_go_overtime: the clients go on after the time limit, if only chance has left too few successes.
         fills_fault_defaults: whether `Family.defaults` apply.
         faults_last_s: an anomaly does not end the faults before this time; None if it never does.
-        growth_episodes: the run ends after so many episodes if the state can grow no further; None if it goes on.
+        growth_episodes: how many episodes the run lasts if the state can grow no further; None if it goes on.
         scenario: what the checkers must know about the scenario, under the conditions of this run.
         scenario_families: the fault families that the scenario names, even if the run cannot have them.
         notes: what the user is told about it.

@@ -56,7 +56,7 @@ QUEUEING_CLIENTS: Final = (6, 20, 20, 60)
 QUEUEING_TIMEOUTS_S: Final = (1.0, 8.0, 8.0, 8.0)
 """For workloads in which something expires, so that clients wait for longer than their own leases live."""
 RATE_PER_CLIENT: Final = 15.0
-"""A scenario with a rate of its own gets a client for so many operations per second, since faults block some."""
+"""The operations per second for one client, if a scenario sets its rate. It is low because faults block clients."""
 RUN_S: Final = 10.0
 """A run of `swarm` lasts a multiple of this. A longer one wastes less on its boot, and is harder to shrink."""
 PROMISING: Final = {"fsync": "on"}
