@@ -116,8 +116,8 @@ def test_a_hidden_file_does_not_cost_the_power_failures(tmp_path):
     assert backends_in(folder) == {"docker"}
 
 
-SAVES_LATE = """def release(key, owner):
-    if database.total_changes > 40:
+SAVES_LATE = """def acquire(key, ttl_ms):
+    if key[1:].isdigit():  # a key of the workload, so the boot is over
         try:
             open(f"{__file__}.snapshot", "w").close()
         except OSError as error:
@@ -129,7 +129,7 @@ SAVES_LATE = """def release(key, owner):
 def test_a_late_write_into_the_project_accuses_nobody(tmp_path):
     """The server loses its locks only because Docker keeps it from saving them."""
     folder = new_system(tmp_path, "--kind=lock")
-    edit(folder / "mine_server.py", "def release(key, owner):\n", SAVES_LATE)
+    edit(folder / "mine_server.py", "def acquire(key, ttl_ms):\n", SAVES_LATE)
     words = ("--backend=docker", "--nodes=1", "--nemesis=none", "--seed=1", "--time-limit=3")
     done = as_user(folder, "kingslayer", "run", *words)
     summary = latest(folder).summary()
