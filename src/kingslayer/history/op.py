@@ -201,6 +201,11 @@ ASSERT = "assert"
 
 `key` is its line, and `error` its message.
 """
+STEP = "step"
+"""Event of `test`: what an experiment does by hand, such as a command on a node. It is no fault.
+
+`key` is the method of `run`, and `value` has `{"nodes", "text"}`.
+"""
 
 FIND_LEADER = "find-leader"
 """The poll with which a client asks a node whether it leads."""
