@@ -23,6 +23,7 @@ import pytest
 from kingslayer.border import ByName
 from kingslayer.harness.plugin import options
 from kingslayer.harness.plugin.anomalies_first import AnomaliesFirst
+from kingslayer.harness.plugin.experiment_fixture import ExperimentFixture
 from kingslayer.harness.plugin.options import EXPECT_ANOMALY, NEEDED
 from kingslayer.harness.plugin.own_faults import faults_supplied
 
@@ -290,15 +291,15 @@ def run_workload(request: pytest.FixtureRequest) -> Callable[..., Any]:
 
 
 @pytest.fixture
-def experiment(request: pytest.FixtureRequest) -> Callable[..., AbstractContextManager[Experiment]]:
+def experiment(request: pytest.FixtureRequest) -> ExperimentFixture:
     """A function whose `with` block is a run: in it, the test injects faults and sends requests under a light load."""
     session = request.config.stash.get(_SESSION, None)
     if session is None:
-        return functools.partial(_experiment_without_cluster, request)
+        return ExperimentFixture(functools.partial(_experiment_without_cluster, request))
     from kingslayer.harness.plugin.collection import start_cluster
 
     start_cluster(request)
-    return session.experimenter(request.node).experiment
+    return ExperimentFixture(session.experimenter(request.node).experiment)
 
 
 def _without_cluster(request: pytest.FixtureRequest, *args: Any, backend: str = "", **run_options: Any) -> Any:

@@ -81,6 +81,7 @@ from kingslayer.harness.cluster.registry import find_system as find_system
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster
 from kingslayer.harness.cluster.testbeds import check_run as check_run
 from kingslayer.harness.cluster.testbeds import run as run
+from kingslayer.harness.plugin.experiment_fixture import ExperimentFixture as ExperimentFixture
 from kingslayer.harness.plugin.runs import RunWorkload as RunWorkload
 from kingslayer.harness.run.judge import judge as judge
 from kingslayer.harness.run.observer import Observer as Observer

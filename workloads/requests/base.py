@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Task
@@ -145,10 +145,6 @@ class Requests:
 
     def __repr__(self) -> str:
         return f"<client at {self._channel.node}>"
-
-    if TYPE_CHECKING:  # a test does not know the class, which depends on the workload
-
-        def __getattr__(self, name: str) -> Any: ...
 
     def _send(self, f: str, key: Any = None, value: Any = None, lasts_s: float = 0.0) -> Sent:
         self._require(f)

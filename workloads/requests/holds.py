@@ -1,11 +1,13 @@
 """A test's requests about locks, elections and leases."""
 
+# ruff: noqa: SLF001 - the public methods of a client are only the operations that a test can send
+
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, ClassVar, Final, Self
+from typing import Any, ClassVar, Final
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Grant, Leadership
@@ -24,27 +26,6 @@ class HoldRequests(Requests):
 
     def _is_of_load(self, key: Any) -> bool:
         return not self._memory.has_one_key and super()._is_of_load(key)
-
-    @classmethod
-    def end_open_holds(cls, memory: Memory) -> None:
-        """Give back what the test still holds, as far as that works. The run's end cannot wait out a long time."""
-        latest = {(granted.process, granted.key): granted for granted in memory.grants}
-        for granted in latest.values():
-            if not (granted.is_ended or granted.channel.is_own_library):
-                with suppress(UsageError):  # the service may lack the operation
-                    cls._ask(cls(granted.channel, memory), cls._end, granted.given)
-
-    @classmethod
-    def compete(
-        cls, holder: Self, rival: Self, ttl_s: float, start: Callable[[Callable[[], Answer]], Callable[[], Answer]]
-    ) -> None:
-        """Let one client ask for a new key while another holds it. `start` sends a request without waiting."""
-        with suppress(UsageError):  # the service may lack an operation
-            if held := cls._take_contested(holder, ttl_s):
-                answer = start(partial(cls._take_contested, rival, ttl_s))
-                cls._ask(holder, cls._end, held.value)
-                if later := answer():
-                    cls._ask(rival, cls._end, later.value)
 
     def _take_contested(self, ttl_s: float) -> Answer:
         raise NotImplementedError
@@ -182,3 +163,28 @@ class LeaseRequests(Requests):
     def _name_of(self, lease: Any) -> str:
         by_id = (granted.given for granted in self._memory.grants if granted.given.id == lease)
         return str(self._granted(next(by_id, lease)).key)
+
+
+def end_open_holds(memory: Memory, requests: type[HoldRequests]) -> None:
+    """Give back what the test still holds, as far as that works. The run's end cannot wait out a long time."""
+    latest = {(granted.process, granted.key): granted for granted in memory.grants}
+    for granted in latest.values():
+        if not (granted.is_ended or granted.channel.is_own_library):
+            with suppress(UsageError):  # the service may lack the operation
+                holder = requests(granted.channel, memory)
+                holder._ask(holder._end, granted.given)
+
+
+def compete(
+    holder: HoldRequests,
+    rival: HoldRequests,
+    ttl_s: float,
+    start: Callable[[Callable[[], Answer]], Callable[[], Answer]],
+) -> None:
+    """Let one client ask for a new key while another holds it. `start` sends a request without waiting."""
+    with suppress(UsageError):  # the service may lack an operation
+        if held := holder._take_contested(ttl_s):
+            answer = start(partial(rival._take_contested, ttl_s))
+            holder._ask(holder._end, held.value)
+            if later := answer():
+                rival._ask(rival._end, later.value)

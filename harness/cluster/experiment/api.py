@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Self, TypeVar, cast
 
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.own_faults import OwnFault
@@ -48,6 +48,13 @@ from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
 
 T = TypeVar("T")
+P = ParamSpec("P")
+if TYPE_CHECKING:  # with the default, a test may write a plain `Experiment`. Python has defaults only from 3.13 on
+    import typing_extensions
+
+    ClientT = typing_extensions.TypeVar("ClientT", default=Any, covariant=True)
+else:
+    ClientT = TypeVar("ClientT", covariant=True)
 
 WITHIN_S: Final = 30.0
 POLL_S: Final = 0.1
@@ -89,7 +96,7 @@ class ActiveFault:
         self._end(error)
 
 
-class Experiment:
+class Experiment(Generic[ClientT]):
     """A running cluster under a light load. Whatever a test does to it is recorded, and judged at the end.
 
     A fault begins when its method is called. It ends with its `with` block, with its `heal()`, or with the experiment.
@@ -225,7 +232,7 @@ class Experiment:
 
     # Requests
 
-    def client(self, node: str, *, through: object = None, timeout_s: float | None = None) -> Requests:
+    def client(self, node: str, *, through: object = None, timeout_s: float | None = None) -> ClientT:
         """Return a new client at a node, with the operations of the workload's primitive. Each returns an Answer.
 
         Args:
@@ -237,9 +244,10 @@ class Experiment:
             raise UsageError(f"there is no node {node!r}", f"choose from {', '.join(self.nodes)}")
         requests = requests_of(self._subject.workload)
         timeout_s = timeout_s or self._subject.config.op_timeout_s
-        return requests(self._wait(self._channels.open(node, through, timeout_s)), self._memory)
+        channel = self._wait(self._channels.open(node, through, timeout_s))
+        return cast(ClientT, requests(channel, self._memory))
 
-    def start(self, request: Callable[..., Answer], /, *arguments: Any, **named: Any) -> Pending:
+    def start(self, request: Callable[P, Answer], /, *arguments: P.args, **named: P.kwargs) -> Pending:
         """Send a client's request without waiting for its answer: `run.start(client.acquire, "door", ttl_s=5)`."""
         __tracebackhide__ = True
         self._pending.append(Pending(partial(request, *arguments, **named), self._wait))
@@ -329,19 +337,19 @@ class Experiment:
         """The time of the history, in seconds."""
         return self._wait(self._now_ns()) / SECOND_NS
 
-    # What the fixture calls
+    # What running.py calls. These names are private, so that an editor does not offer them to a test.
 
-    def begin(self, *, has_load: bool) -> None:
+    def _begin(self, *, has_load: bool) -> None:
         """Note where the logs end. Without load, stop its clients until the test ends."""
         self._wait(self._logs.mark())
         if not has_load:
             self._cluster.traffic.stops.add(TEST)
 
-    def record_failure(self, failure: BaseException) -> None:
+    def _record_failure(self, failure: BaseException) -> None:
         """Record a failed assertion at this moment."""
-        self._in_loop(self._record_failure(failure))
+        self._in_loop(self._record_assertion(failure))
 
-    def end(self) -> None:
+    def _end(self) -> None:
         """Heal all faults, and let the run go on to its final operations."""
         try:
             self.heal()
@@ -358,7 +366,7 @@ class Experiment:
             self._in_loop(self._end_source())
             self._is_over = True
 
-    def abandon(self) -> None:
+    def _abandon(self) -> None:
         """Refuse further calls, because the run is stopped."""
         self._is_over = True
 
@@ -370,7 +378,7 @@ class Experiment:
 
     def _last_client(self) -> Requests:
         node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
-        return self.client(node or self.nodes[0])
+        return cast(Requests, self.client(node or self.nodes[0]))
 
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         __tracebackhide__ = True
@@ -482,7 +490,7 @@ class Experiment:
             with suppress(FaultError, RunEnded):  # the history has it, and the exception stays the test's own
                 self._heal(number)
 
-    async def _record_failure(self, error: BaseException) -> None:
+    async def _record_assertion(self, error: BaseException) -> None:
         self._run.recorder.record(TEST, "fail", ASSERT, None, _place_of(error), None, error=first_lines(error))
 
     async def _now_ns(self) -> int:

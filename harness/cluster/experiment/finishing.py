@@ -8,7 +8,7 @@ from typing import cast
 from kingslayer.workloads.holds.holding import HoldingWorkload
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Memory, Requests
-from kingslayer.workloads.requests.holds import HoldRequests
+from kingslayer.workloads.requests.holds import HoldRequests, compete, end_open_holds
 from kingslayer.workloads.requests.tasks import TaskRequests, finish_tasks
 
 Start = Callable[[Callable[[], Answer]], Callable[[], Answer]]
@@ -27,8 +27,7 @@ def finish(memory: Memory, new_client: Callable[[], Requests], start: Start) -> 
     if not isinstance(workload, HoldingWorkload):
         return
 
-    requests = cast(type[HoldRequests], requests_of(memory.workload))
     if memory.has_one_key:
-        requests.end_open_holds(memory)
+        end_open_holds(memory, cast(type[HoldRequests], requests_of(workload)))
     else:
-        requests.compete(cast(HoldRequests, new_client()), cast(HoldRequests, new_client()), workload.ttl_s, start)
+        compete(cast(HoldRequests, new_client()), cast(HoldRequests, new_client()), workload.ttl_s, start)

@@ -1,5 +1,7 @@
 """Starts the run of an experiment, lends it to a test's block, and judges it afterwards."""
 
+# ruff: noqa: SLF001 - an Experiment hides from tests the methods that begin and end it
+
 from __future__ import annotations
 
 import asyncio
@@ -95,11 +97,11 @@ class DirectedRun:
             experiment = Experiment(self._run, self._subject, wait, self._is_failure)
             self._experiment = experiment
             try:
-                experiment.begin(has_load=has_load)
+                experiment._begin(has_load=has_load)
                 yield experiment
             except BaseException as error:
                 if isinstance(error, FaultError | RunEnded) or self._ending_of(error) is Ending.STOPPED:
-                    experiment.abandon()
+                    experiment._abandon()
                     wait(self._stop(error))
                 else:
                     self.note(error)
@@ -112,7 +114,7 @@ class DirectedRun:
         assert self._experiment is not None
         ending = self._ending_of(error)
         if ending is Ending.ASSERTION_FAILED:
-            self._experiment.record_failure(error)
+            self._experiment._record_failure(error)
         elif ending is not Ending.SKIPPED:
             # Only the final operations can show lost data, so the run fails after them.
             self._subject.at_end.callback(self._run.stop.fail, _raised(error))
@@ -137,7 +139,7 @@ class DirectedRun:
     def _end(self, experiment: Experiment, wait: loops.Wait) -> None:
         try:
             with suppress(FaultError, RunEnded):  # the history has it, and so will the verdict
-                experiment.end()
+                experiment._end()
         except BaseException as error:
             wait(self._stop(error))
             raise
