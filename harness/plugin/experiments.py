@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, NoReturn
 
@@ -20,7 +21,7 @@ from kingslayer.harness.cluster.experiment.running import DirectedRun, Ending
 from kingslayer.harness.cluster.registry import find_workload, split_system
 from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.cluster.testbeds import Testbed, default_workload
-from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip
+from kingslayer.harness.plugin.late_failures import OPEN_RUNS, ending_of, is_skip, may_xfail
 from kingslayer.harness.plugin.log import PytestLog
 from kingslayer.harness.plugin.options import REPEATED_BY
 from kingslayer.harness.plugin.raising import KnownAnomaly
@@ -91,7 +92,7 @@ class RunExperiment(RunWorkload):
                 open_runs = self._item.stash.setdefault(OPEN_RUNS, [])
                 open_runs.append(directed)
                 try:
-                    with directed.block(has_load=has_load) as experiment:
+                    with directed.block(has_load=has_load, is_covered=partial(may_xfail, self._item)) as experiment:
                         yield experiment
                 except BaseException as raised:
                     error = raised

@@ -35,6 +35,20 @@ def is_skip(error: BaseException) -> bool:
     return isinstance(error, pytest.skip.Exception | pytest.xfail.Exception | unittest.SkipTest)
 
 
+def may_xfail(item: pytest.Item, error: BaseException) -> bool:
+    """Return whether the mark `xfail` may cover an exception of a test. No other mark covers a test's own failure.
+
+    A condition in a string, and a `raises` that is no class, count as met. That costs only time.
+    """
+    for mark in item.iter_markers("xfail"):
+        conditions = (mark.kwargs["condition"],) if "condition" in mark.kwargs else mark.args
+        raises = mark.kwargs.get("raises")
+        is_for_other_errors = isinstance(raises, type | tuple) and not isinstance(error, raises)
+        if (any(conditions) or not conditions) and not is_for_other_errors:
+            return True
+    return False
+
+
 def ending_of(error: BaseException) -> Ending:
     """Return what an exception of a test means for its experiment."""
     if is_skip(error):

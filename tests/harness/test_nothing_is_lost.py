@@ -20,7 +20,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.source import ROOT
-from tests.support.generated.chosen_bugs import BUGS, PANICS, SYSTEM, WRONG_VALUE, plan_of
+from tests.support.generated.chosen_bugs import BUGS, FATAL_KEY, PANICS, SYSTEM, WRONG_VALUE, plan_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # each example is a whole session
 
@@ -173,6 +173,37 @@ def test_the_workers_of_xdist_lose_nothing():
 def test_a_later_exit_with_the_code_zero_takes_nothing_back():
     tail = "def test_last(): pytest.exit('done', returncode=0)"
     check_pytest([Drawn(frozenset(["defrag"]), "in a block", "returns")], NONE, tail=tail)
+
+
+FAILS_ON_A_BROKEN_SERVER = """
+import pytest
+
+@pytest.mark.parametrize("ending", ["asserts", "times out", "raises"])
+def test_it(experiment, ending):
+    with experiment(options={options!r}) as run:
+        client = run.client("n1")
+        with run.pause("n3"):
+            assert client.write({key!r}, 1) or ending != "asserts"
+            if ending == "times out":
+                run.eventually(lambda: client.write("x", 1), within_s=0.1)
+            raise KeyError
+"""
+
+
+def test_a_run_that_is_cut_short_after_its_failed_test_keeps_all_that_it_has_seen(tmp_path):
+    """The server never recovers, and the run does not wait for it. Its history and its logs are still judged."""
+    bugs = frozenset(["defrag", WRONG_VALUE])
+    text = FAILS_ON_A_BROKEN_SERVER.format(options={"plan": plan_of([bugs])}, key=FATAL_KEY)
+    (tmp_path / "test_it.py").write_text(text)
+    done = run_in(tmp_path, NONE, "pytest", "test_it.py", "--tb=line", "--cluster=3", f"--cluster-system={SYSTEM}")
+
+    assert done.returncode == 1, done.stdout
+    verdicts = [*tmp_path.glob("store/*/2*/verdict.json")]
+    assert len(verdicts) == 3, done.stdout
+    for verdict in verdicts:
+        assert named_in(json.dumps(json.loads(verdict.read_text())["anomalies"])) == bugs
+        events = map(json.loads, verdict.with_name("history.jsonl").read_text().splitlines())
+        assert [(event["f"], event["type"]) for event in events if event["f"] in ("final", "end")] == [("end", "fail")]
 
 
 RUN = ("--workload=register", "--nemesis=none", "--nodes=3", "--time-limit=0.5", "--rate=100", "--jobs=1", "--seed=0")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum, auto
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from kingslayer.api.errors import ContractError, FaultError, describe
 from kingslayer.harness.cluster.evidence.recovery import is_virtual
@@ -24,9 +24,12 @@ from kingslayer.text.printable import visible
 
 T = TypeVar("T")
 
+AFTER_FAILURE_S: Final = 5.0
+"""How long the run of a failed test may go on, for its heals and its final operations."""
+
 
 class _TestRaised(ContractError):
-    """The test has raised an exception of its own."""
+    """The test has raised an exception of its own, or its failure has ended the run."""
 
 
 def _raised(error: BaseException) -> _TestRaised:
@@ -77,6 +80,8 @@ class DirectedRun:
         self._experiment: Experiment | None = None
         self.has_test_failed = False
         self._recording: asyncio.Task[RunRecord] | None = None
+        self._is_covered: Callable[[BaseException], bool] = lambda error: True
+        self._uncovered: BaseException | None = None
 
     @property
     def folder(self) -> Path:
@@ -88,9 +93,14 @@ class DirectedRun:
         return self._cluster.wait_stoppably(self._until_begun, self._run.stop)
 
     @contextmanager
-    def block(self, *, has_load: bool) -> Iterator[Experiment]:
-        """Lend the run to a test. However the block ends, the run is finished, unless it must stop at once."""
+    def block(self, *, has_load: bool, is_covered: Callable[[BaseException], bool]) -> Iterator[Experiment]:
+        """Lend the run to a test. However the block ends, the run goes on to its end, unless it must stop at once.
+
+        After a failure, it has only AFTER_FAILURE_S for that. But if a mark covers the failure, as `is_covered` tells,
+        only the rest of the run can still fail the test, so it takes the time that it needs.
+        """
         __tracebackhide__ = True
+        self._is_covered = is_covered
         is_simulated = is_virtual(self._subject.config)
         sharing = loops.in_turns(self._cluster.wait) if is_simulated else loops.in_background(self._cluster.loop)
         with sharing as wait:
@@ -120,6 +130,8 @@ class DirectedRun:
             self._subject.at_end.callback(self._run.stop.fail, _raised(error))
         if ending is not Ending.SKIPPED:
             self.has_test_failed = True
+            if self._uncovered is None and not self._is_covered(error):
+                self._uncovered = error
 
     def judge(self) -> Result:
         """Let the run end, and return its result. If it has no verdict, raise as `Run.execute` does."""
@@ -138,11 +150,22 @@ class DirectedRun:
 
     def _end(self, experiment: Experiment, wait: loops.Wait) -> None:
         try:
+            if self._uncovered is not None:
+                wait(self._limit_rest(self._uncovered))
             with suppress(FaultError, RunEnded):  # the history has it, and so will the verdict
                 experiment._end()
         except BaseException as error:
             wait(self._stop(error))
             raise
+
+    async def _limit_rest(self, failure: BaseException) -> None:
+        """Stop the run soon. It still fetches the servers' logs and exits, and judges all that it has seen."""
+        if self._is_failure(failure):
+            why = _TestRaised(f"the test had failed, so its run was ended {AFTER_FAILURE_S:g} s later")
+        else:
+            why = _raised(failure)
+        timer = asyncio.get_running_loop().call_later(AFTER_FAILURE_S, self._run.stop.fail, why)
+        self._subject.at_end.callback(timer.cancel)
 
     async def _until_begun(self) -> bool:
         self._recording = asyncio.create_task(self._run.record())

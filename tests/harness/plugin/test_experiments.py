@@ -11,6 +11,8 @@ import pytest
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.bugs.shrink.failure import read_failure
+from kingslayer.harness.cluster.experiment import running
+from kingslayer.harness.run.problems import end_event, has_completed
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.stored_runs import check_run
 
@@ -602,6 +604,28 @@ def test_it(run):
 def test_a_run_says_how_its_test_has_failed_and_pytest_reports_that_once(pytester, text, verdict, outcomes):
     played = Played(pytester, text)
     assert (played.run.summary().verdict, played.result.parseoutcomes()) == (verdict, outcomes)
+
+
+@pytest.mark.parametrize(
+    ("mark", "is_finished"),
+    [
+        ("filterwarnings('default')", False),
+        ("xfail", True),
+        ("xfail(raises=AssertionError)", True),
+        ("xfail(raises=KeyError)", False),
+        ("xfail(False, reason='fixed')", False),
+    ],
+)
+def test_the_run_of_a_failed_test_is_finished_only_if_a_mark_covers_the_failure(
+    pytester, monkeypatch, mark, is_finished
+):
+    monkeypatch.setattr(running, "AFTER_FAILURE_S", 0)
+    text = f"@pytest.mark.{mark}\ndef test_it(experiment):\n    with experiment(): assert False"
+    played = Played(pytester, text, "--cluster=3", "--cluster-system=memory")
+
+    played.result.assert_outcomes(**{"xfailed" if is_finished else "failed": 1})
+    assert played.kinds() == ["failed test"]
+    assert has_completed(end_event(played.run.history())) == is_finished
 
 
 def test_a_failed_subtest_in_the_block_is_an_anomaly_of_the_run(pytester):

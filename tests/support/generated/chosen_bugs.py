@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from kingslayer import Indefinite
 from kingslayer.clusters.systems.memory.clients import MemoryRegister
 from kingslayer.clusters.systems.memory.system import Memory
 
@@ -10,6 +11,8 @@ WRONG_VALUE = "value never written"
 PANICS = ("defrag", "compact")
 BUGS = (*PANICS, WRONG_VALUE)
 """Each bug has the name by which messages tell it from the others."""
+FATAL_KEY = "fatal"
+"""After a write of this key, the system stores nothing any more."""
 
 
 def plan_of(runs):
@@ -17,7 +20,26 @@ def plan_of(runs):
     return "/".join("+".join(sorted(bugs)) or "none" for bugs in runs)
 
 
-class _Inventing(MemoryRegister):
+class _Breakable(MemoryRegister):
+    def __init__(self, replicas, replica, written):
+        super().__init__(replicas, replica)
+        self._written = written
+
+    async def write(self, key, value):
+        self._written.add(key)
+        self._require_intact()
+        await super().write(key, value)
+
+    async def cas(self, key, old, new):
+        self._require_intact()
+        await super().cas(key, old, new)
+
+    def _require_intact(self):
+        if FATAL_KEY in self._written:
+            raise Indefinite("broken for good")
+
+
+class _Inventing(_Breakable):
     async def read(self, key):
         await super().read(key)
         return 987_654_321
@@ -32,6 +54,7 @@ class Chosen(Memory):
         super().__init__(version, options)
         runs = options.get("plan", "none").split("/")
         self._chosen = runs[int(options.get("seed", 0)) % len(runs)].split("+")
+        self._written = set()
         self.facets = {"register": self._register}
 
     async def boot(self, nodes):
@@ -41,5 +64,5 @@ class Chosen(Memory):
                 nodes[0].log(f"panic: cannot {name}")
 
     def _register(self, node, options):
-        register = _Inventing if WRONG_VALUE in self._chosen else MemoryRegister
-        return register(self._replicas, self._replica(node))
+        register = _Inventing if WRONG_VALUE in self._chosen else _Breakable
+        return register(self._replicas, self._replica(node), self._written)
