@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final, NamedTuple
 
@@ -32,6 +32,9 @@ class Combining:
 
     neighbours: Callable[[], Sequence[Neighbour]] = staticmethod(tuple)
     reserved: Sequence[str] = ()
+
+    async def make_room(self, names: Collection[str]) -> None:
+        """Stop working on these nodes, because another fault is about to hit their servers."""
 
 
 class Instruments:

@@ -21,12 +21,14 @@ from kingslayer.history.history import FaultWindow
 from kingslayer.nemesis import groups, sentences
 from kingslayer.nemesis.targets import Params, TargetParams
 
-Resource = Literal["links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients"]
+Resource = Literal[
+    "links", "packets", "access", "connections", "servers", "flushes", "clocks", "clients", "roster", "names"
+]
 """A resource that a fault uses exclusively while it is active."""
-HEALTH: Final[tuple[Resource, ...]] = ("servers", "flushes", "links", "packets", "access")
+HEALTH: Final[tuple[Resource, ...]] = ("servers", "flushes", "links", "packets", "access", "names")
 """What a fault reserves if the cluster must be able to work during it, as for a change of members."""
 _ANY_MEMBERS: Final = ("1", "2", "3")
-_SHARED_WITH: Final = {"links": "packets", "servers": "flushes"}
+_SHARED_WITH: Final = {"links": ("packets", "names"), "servers": ("flushes",)}
 
 
 def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
@@ -37,11 +39,18 @@ def log_uniform(random: Random, low: float, high: float, digits: int) -> float:
 def shared(params: Mapping[str, Any]) -> Collection[str]:
     """Return the resources that a fault leaves to other faults by its parameter `shares`.
 
-    A fault that tolerates cut links also tolerates slow ones ("packets"), and one that tolerates dead servers also
-    tolerates slow disks ("flushes").
+    A fault that tolerates cut links also tolerates slow ones ("packets") and wrong names, and one that tolerates dead
+    servers also tolerates slow disks ("flushes").
     """
     resources = params.get("shares") or ()
-    return {*resources, *(implied for resource, implied in _SHARED_WITH.items() if resource in resources)}
+    implied = (other for resource, others in _SHARED_WITH.items() if resource in resources for other in others)
+    return {*resources, *implied}
+
+
+def why_no_names(system: System) -> str:
+    """Return why a built-in system cannot have faults of names and addresses; "" if it can, or is a user's."""
+    why: str = getattr(system, "why_no_names", "")
+    return why
 
 
 class Wording(NamedTuple):
@@ -81,6 +90,7 @@ class Family:
         interval_s: an upper limit on the default of --interval. It applies only if all of a run's families set one.
         spans_ms: the (minimum, maximum) of each duration parameter. Scenarios clamp scaled durations to this range.
         decides: parameters that a fault may decide when it is injected. The stored schedule gets their values.
+        only_on_request: parameters that are not drawn for a test that names its nodes.
         defaults: returns the parameters that a run fills in for a fault with these ones, and stores. A replay fills in
             none, so a stored schedule keeps its meaning.
         check_servers: raises UsageError if the booted servers cannot have faults with these parameters.
@@ -108,6 +118,7 @@ class Family:
     interval_s: float = math.inf
     spans_ms: Mapping[str, tuple[float, float]] = field(default_factory=dict, kw_only=True)
     decides: tuple[str, ...] = ()
+    only_on_request: tuple[str, ...] = ()
     defaults: Callable[[Mapping[str, Any]], Mapping[str, Any]] = lambda params: {}
     check_servers: Callable[[Cluster, Sequence[Any]], Awaitable[None]] | None = None
     role: Role | None = None
@@ -134,6 +145,11 @@ class Family:
     def needs_relays(self) -> bool:
         """Whether this family acts on client connections, which must therefore pass through TCP relays."""
         return RELAYS in self.uses
+
+    @property
+    def changes_names(self) -> bool:
+        """Whether only a system with `addresses_change` gets this family without asking for it."""
+        return Effect.CHANGES_NAMES in self.effects
 
     @property
     def waits(self) -> bool:
@@ -180,6 +196,8 @@ class Family:
         for part in self.uses:
             if part in backend.lacks:
                 return backend.lacks[part]
+        if self.changes_names and (why := why_no_names(system)):
+            return why
         if self.needs and not isinstance(system, self.needs):
             if info_of(system).is_described and self.tables:
                 return f"the description needs {self.tables}"

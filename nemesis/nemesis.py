@@ -21,6 +21,7 @@ from kingslayer.api.nodes import BasicNode, Role
 from kingslayer.api.protocols import Cluster, Fault, NodeGroup
 from kingslayer.history.effects import Effect
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call
+from kingslayer.history.roster import OPERATE, Roster
 from kingslayer.nemesis.combining import Combining, Instruments, Neighbour
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.family import Family
@@ -181,6 +182,10 @@ class Nemesis:
         """Return the calls that heal the active faults, the latest fault first."""
         return [Call(HEAL, number, {"kind": self._active[number].family.name}) for number in reversed(self._active)]
 
+    def fault(self, number: int) -> Fault | None:
+        """Return an active fault, also during its injection; None if no active fault has this number."""
+        return self._active[number].fault if number in self._active else None
+
     def has_failed_heal(self) -> bool:
         """Return whether a fault is still active after its heal. Only the end of the run tries that heal again."""
         return not self._over.isdisjoint(self._active)
@@ -274,6 +279,7 @@ class Nemesis:
         has_unknown_ranks = episode in self._leaderless_episodes and GROUP not in params
         if has_unknown_ranks and depends_on_order(params, [*self._nodes.nodes]):
             raise self._no_leader()
+        params = self._with_spares(fault_family, params)
         trigger: dict[str, Any] = {}
         if moment := self._moments.get(number):
             params = placed(params, moment.node)
@@ -301,13 +307,17 @@ class Nemesis:
         if isinstance(fault, AtStores):
             fault.beside = lambda: [other.fault for other in self._neighbours(number)]
 
+        for other in self._neighbours(number):
+            if fault_family.disturbs_servers and isinstance(other.fault, Combining):
+                await other.fault.make_room(nodes or group.nodes)
+
         lease_loss = await self._lease_loss(fault_family, nodes)
         async with self._instruments.of(fault_family, nodes):
             try:
                 details = await fault.inject()
             except Definite:
                 # A fault that waits for a failpoint or a worker fails if it hits nothing, and then needs no heal.
-                if fault_family.waits or fault_family.role is Role.WORKER:
+                if fault_family.waits or fault_family.role is Role.WORKER or fault_family.name == OPERATE:
                     del self._active[number]
                 raise
             except NothingToHit as error:
@@ -371,6 +381,14 @@ class Nemesis:
     def _no_leader(self) -> Definite:
         return Definite(f"the fault depends on the leader, and no node led within {self._leader_wait_s:g} s")
 
+    def _with_spares(self, fault_family: Family, params: dict[str, Any]) -> dict[str, Any]:
+        """Return a partition's parameters with a place for each spare that has joined. A plan knows none of them."""
+        if fault_family.name != "partition" or GROUP in params or not hasattr(self._nodes, "spares"):
+            return params
+        cluster = cast("Cluster", self._nodes)
+        joined = [name for name in cluster.roster.serving if name in cluster.spares and name not in params["order"]]
+        return params | {"order": [*params["order"], *joined]} if joined else params
+
     def _defaults(self, fault_family: Family, params: Mapping[str, Any]) -> dict[str, Any]:
         """Return the parameters that a new run adds to a fault, and stores for its replay."""
         if not self._fills_defaults:
@@ -404,7 +422,7 @@ class Nemesis:
                 return True
             # A replica that exits without its database would only exit again.
             waits_for_heal = Effect.LOSES_SERVICE in active.effects and not self._has_leases
-            is_hit = active.family.cluster_wide or name in active.nodes
+            is_hit = (active.family.cluster_wide and active.family.name != OPERATE) or name in active.nodes
             may_end_it = is_hit and not active.hits_store and not _MAY_END_SERVERS.isdisjoint(active.effects)
             if waits_for_heal or may_end_it:
                 return True
@@ -473,7 +491,9 @@ class Nemesis:
                     self._leaderless_episodes.add(episode)
                 elif leader is None and self._fallback:
                     leader = self._fallback.leader(episode)
-                leader_first = sorted(names, key=lambda name: name != leader)
+                roster: Roster | None = getattr(self._nodes, "roster", None)
+                serving = roster.serving if roster else names
+                leader_first = sorted(names, key=lambda name: (name != leader, name not in serving))
                 self._ranks[episode] = dict(zip(names, leader_first, strict=True))
         return self._ranks[episode]
 

@@ -161,6 +161,8 @@ class _Audit:
                 continue
             if period.is_calm:
                 for duty in self._calm_duties:
+                    if duty.node and duty.node not in period.majority:
+                        continue
                     of_duty = period._replace(majority=[duty.node]) if duty.node else period
                     # The longest gap may be one in which nobody asked, so each is judged.
                     for gap in serving.gaps(of_duty, duty.served_ns, duty.bound_ns):
@@ -250,7 +252,9 @@ class _Audit:
         """Return the nodes that did an operation before the faults, if a majority did. New members may be learners."""
         faults = self._history.faults
         served = {op.invocation.node for op in tries if op.answer and op.end_ns < faults[0].inject_ns}
-        if len(served) < max(2, len(self._checker.nodes) // 2 + 1):
+        roster = self._history.roster.at(faults[0].inject_ns - 1)
+        founders = roster.members if roster else self._checker.nodes
+        if len(served) < max(2, len(founders) // 2 + 1):
             return []
         replacing = [fault for fault in faults if fault.has(Effect.REPLACES_NODE)]
         return [node for node in self._checker.nodes if node in served and not any(f.may_hit(node) for f in replacing)]
@@ -401,7 +405,7 @@ def _outage_under_fault(history: History, gap: Period, unsuccessful: Sequence[Re
     # Other kinds of faults, such as a full disk, may leave damage behind after their heal.
     earlier = (fault for fault in history.faults if fault.inject_ns < gap.end_ns)
     earlier_kinds = {fault.kind for fault in earlier if not serving.is_tolerated_death(fault)}
-    is_undamaged = earlier_kinds <= {*serving.CRASHES, "partition", "pause", "idle"}
+    is_undamaged = earlier_kinds <= {*serving.CRASHES, "partition", "pause", "idle", "dns"}
 
     is_proved = is_undamaged and not has_stalled and _shows_nodes_down(history, gap, failed)
     doubt = "" if is_proved else "a stall, a slow node, waiting clients or an earlier fault may be the cause"

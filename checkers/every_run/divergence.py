@@ -20,6 +20,7 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause
 from kingslayer.history.history import History
 from kingslayer.history.op import COMPARED, DIGEST, Op, freeze
+from kingslayer.history.restores import eras_in
 from kingslayer.history.verdict import Verdict
 from kingslayer.units import SECOND_NS
 
@@ -43,7 +44,8 @@ class Divergence:
     While answers differed, the nodes were asked again every half a second, so a node that was still busy, for example
     with a compaction, had time to finish. Nodes that were compared with no other node are named. The verdict is
     unknown if that is all of them, or if one of them gave no digest at all. During the run, a difference is recorded
-    only if the nodes repeat it while the clients are stopped.
+    only if the nodes repeat it while the clients are stopped. A restore from a backup may give a state other data, so
+    only digests of one era are compared.
 
     Args:
         nodes: those that must have been asked.
@@ -73,7 +75,7 @@ class Divergence:
         """Return the checks that say which replicas were compared, and a symptom for each one that should have been."""
         final_digests = [op for op in history.non_client_events if op.f == DIGEST and op.key is None]
         last_answers = {op.node or "": op for op in final_digests if op.type != "invoke"}
-        nodes = sorted({*self._nodes, *last_answers})
+        nodes = sorted({*filter(history.roster.must_serve, self._nodes), *last_answers})
         if len(nodes) < 2:
             return [checks.not_applicable(self.name, "there are no replicas that report digests")], []
 
@@ -119,12 +121,14 @@ def _by_state(history: History) -> list[list[Op]]:
     """Group the last digest of each node by state: first those during the run, then the final ones."""
     final_by_node: dict[str, Op] = {}
     during_run: dict[Any, dict[str | None, Op]] = defaultdict(dict)
+    eras = eras_in(history.non_client_events)
     for op in (op for op in history.non_client_events if (op.f, op.type) == (DIGEST, "ok")):
         history.value(op, NodeDigest)  # raises if the event is malformed
-        if op.key is None:
+        era = next((era for era in eras if era.has([op])), None)
+        if era and op.key is None:
             final_by_node[op.node or ""] = op
-        else:
-            during_run[freeze([op.key, op.value["at"]])][op.node] = op
+        elif era:
+            during_run[era, freeze([op.key, op.value["at"]])][op.node] = op
 
     final_by_state: dict[Any, list[Op]] = defaultdict(list)
     for op in final_by_node.values():

@@ -316,6 +316,8 @@ def _why_unhealthy(history: History, begin: Op) -> str:
     unverified = [fault for fault in history.faults if not fault.verified]
     if len(unverified) > 1 or not all(fault.is_stuck_change for fault in unverified):
         return "not every fault was seen to be gone"
+    if why := history.roster.why_may_not_serve:
+        return why
 
     # One unfinished change of members may keep its own node from serving, and no other.
     nodes_not_serving = begin.value.get("late")

@@ -78,7 +78,8 @@ class Recovery:
     first fault, and that has done it before or has just granted the hold. It must work on another node now, and have
     worked on a majority. A refusal counts only from a node that granted the same keys side by side with others before
     the first fault, so it is neither a leader nor a shard. It also gets the longest time to live and the lock delay.
-    A node whose data an own fault has left damaged is undecided.
+    A node whose data an own fault has left damaged is undecided, and so is one that lacks members which are down on
+    purpose.
 
     Args:
         nodes: those that must have been asked after the last heal.
@@ -106,7 +107,8 @@ class Recovery:
             if op.f == READY and op.type != "invoke" and op.time >= healed_ns
         }
         coverage_checks = []
-        if unasked := [node for node in self._nodes if node not in asked_after_heal and node not in silent]:
+        serving = filter(history.roster.must_serve, self._nodes)
+        if unasked := [node for node in serving if node not in asked_after_heal and node not in silent]:
             coverage_checks = [
                 checks.not_checked(self.name, f"the run did not see whether {', '.join(unasked)} recovered")
             ]
@@ -122,14 +124,19 @@ class Recovery:
 
 
 def _readiness(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
-    """Return two maps by node: its successful `ready` before the first fault, and its last failed `ready`."""
+    """Return two maps by node: its successful `ready` before the first fault, and its last failed `ready`.
+
+    For a spare, its first successful `ready` counts, whenever that was.
+    """
     first_ns = min((fault.inject_ns for fault in history.faults), default=None)
+    roster = history.roster.at(first_ns - 1) if first_ns else None
+    spares = roster.nodes.keys() - roster.members if roster else ()
     served: dict[str, Op] = {}
     silent: dict[str, Op] = {}
     for op in history.non_client_events:
         if op.f != READY or op.node is None:
             continue
-        if op.type == "ok" and (first_ns is None or op.time < first_ns):
+        if op.type == "ok" and (first_ns is None or op.time < first_ns or op.node in spares):
             served.setdefault(op.node, op)
         elif op.type == "fail" and op.value is not None:
             silent[op.node] = op
@@ -170,6 +177,8 @@ def _doubt(history: History, node: str, silence: Silence, silent_count: int) -> 
         return "a mistake in the system's code hides whether it serves"
     if not silence.member:
         return "it is no longer a member of the cluster"
+    if why := history.roster.why_may_not_serve:
+        return why
     # A server may refuse to start on damaged files, and the others may then lack a majority.
     if any(fault.params.get(LEAVES_DAMAGE) and (silent_count > 1 or fault.may_hit(node)) for fault in faults):
         return "a fault has damaged data, and has no heal that repairs it"

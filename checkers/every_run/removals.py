@@ -8,6 +8,7 @@ from kingslayer.history import checks
 from kingslayer.history.effects import CAME_BACK, Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import HEAL, INJECT, NEMESIS
+from kingslayer.history.roster import OPERATE
 from kingslayer.history.verdict import Verdict
 
 
@@ -39,9 +40,10 @@ class Removals:
 def _undone(history: History, change: FaultWindow) -> Finding:
     of_change = (op for op in history.non_client_events if op.process == NEMESIS and op.key == change.fault)
     events = [op for op in of_change if op.f in (INJECT, HEAL) and op.type == "ok"]
-    (removed,) = seconds(change.inject_ns)
+    (begin,) = seconds(change.inject_ns)
+    when = f" before {begin}" if change.kind == OPERATE else f", which began at {begin}"
     summary = (
-        f"the cluster had confirmed the removal of {', '.join(change.healed[CAME_BACK])}, which began at {removed}, "
+        f"the cluster had confirmed the removal of {', '.join(change.healed[CAME_BACK])}{when}, "
         "but all other nodes listed it as a member again, although its server was dead and kingslayer had not added it"
     )
     return Finding("removal undone", summary, events)

@@ -35,7 +35,9 @@ RECOVERY_S: Final = 60.0
 """How long a service or a node may need to serve again, whatever it promises about availability."""
 AFTER_GRACE_S: Final = 10.0
 """How long a service may need once all old holds have expired."""
-CRASHES: Final = ("kill", "power")
+CRASHES: Final = ("kill", "power", "move")
+NAME_CACHE_S: Final = 30.0
+"""How long a server may keep what a name resolved to. That is the JVM's default; Go keeps /etc/hosts for 5 s."""
 _NEVER_REFUSED: Final = (*GIVES, "read")
 
 
@@ -62,7 +64,8 @@ def recovered_ns(fault: FaultWindow, boot_s: float) -> int:
     """
     assert fault.end_ns is not None
     restart_ns = int(boot_s * SECOND_NS) if fault.has(Effect.RESTARTS) else 0
-    return 2 * fault.end_ns - fault.inject_ns + restart_ns
+    cached_ns = int(NAME_CACHE_S * SECOND_NS) if fault.has(Effect.CHANGES_NAMES) else 0
+    return 2 * fault.end_ns - fault.inject_ns + restart_ns + cached_ns
 
 
 class Period(NamedTuple):
@@ -106,24 +109,37 @@ def healthy_periods(
 
         healed = (fault for fault in begun if fault.end_ns and fault not in active)
         since_ns = max([begin_ns, *(recovered_ns(fault, boot_s) for fault in healed)])
-        if majority := _majority(nodes, active):
-            yield Period(since_ns, end_ns, majority, begun[-1], is_calm=not active)
+        roster = history.roster.at(begin_ns)
+        if roster and roster.why_may_not_serve:
+            continue
+
+        members = roster.members if roster else nodes
+        running = roster.serving if roster else nodes
+        if majority := _majority(running, len(members), active):
+            yield Period(since_ns, end_ns, majority, begun[-1], is_calm=not active and running == members)
 
 
-def _majority(nodes: Sequence[str], active: Sequence[FaultWindow]) -> list[str]:
-    """Return the nodes that hear each other and nobody else, if they are a majority; else nothing."""
+def _majority(nodes: Sequence[str], member_count: int, active: Sequence[FaultWindow]) -> list[str]:
+    """Return those of the nodes that hear each other and nobody else, if they are a majority; else nothing."""
     if len(active) == 1 and is_tolerated_death(active[0]):
         return [*nodes]
+    dead = {node for node in nodes if any(fault.kind in CRASHES and fault.may_hit(node) for fault in active)}
+    active = [fault for fault in active if not _hides_only(fault, dead)]
     # A node that is cut off from its store may keep its session there, and with it its locks.
     if any(fault.kind not in (*CRASHES, "partition") or fault.has(Effect.LOSES_SERVICE) for fault in active):
         return []
-    alive = {node for node in nodes if not any(fault.kind in CRASHES and fault.may_hit(node) for fault in active)}
+    alive = {*nodes} - dead
     # A partition records as "unheard" the nodes whose packets each node drops.
     heard = {node: alive.difference(*(fault.links("unheard").get(node, ()) for fault in active)) for node in alive}
     # A partition is clean if it splits the nodes into separate groups: no bridge, and no one-way link.
     if any(heard[other] != group for group in heard.values() for other in group):
         return []
-    return next((sorted(group) for group in heard.values() if 2 * len(group) > len(nodes)), [])
+    return next((sorted(group) for group in heard.values() if 2 * len(group) > member_count), [])
+
+
+def _hides_only(fault: FaultWindow, dead: Collection[str]) -> bool:
+    """Return whether a fault has only let the names of dead nodes vanish, which a majority does not need."""
+    return fault.kind == "dns" and not fault.params.get("to") and all(node in dead for node in fault.params["nodes"])
 
 
 def is_tolerated_death(fault: FaultWindow) -> bool:

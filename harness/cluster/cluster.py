@@ -30,7 +30,9 @@ from kingslayer.api.errors import (
     is_unexpected,
 )
 from kingslayer.api.facets import Facet
+from kingslayer.api.member_changes import CanBeOperated
 from kingslayer.api.nodes import node_named
+from kingslayer.api.parts import Resolver
 from kingslayer.api.plain_values import as_type, fits, identifier, word
 from kingslayer.api.protocols import (
     Backend,
@@ -48,7 +50,9 @@ from kingslayer.api.protocols import (
 )
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
+from kingslayer.clusters.agent.address import hardware_address_of
 from kingslayer.clusters.backends.choice import SIMULATED
+from kingslayer.clusters.backends.client_names import ClientNames
 from kingslayer.clusters.backends.remote_backend import RemoteBackend
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.backends.subnets import NODES_MAX
@@ -67,7 +71,10 @@ from kingslayer.harness.run.signals.hooks import LIMITS_S, TookTooLong, call, ho
 from kingslayer.harness.run.signals.interrupt import certainly, unless
 from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.history.doubts import Doubt
+from kingslayer.history.roster import SPARE, NodeState, Roster
+from kingslayer.nemesis.addresses import move_back
 from kingslayer.options.config import RunConfig
+from kingslayer.platforms.signals import SIGKILL
 
 if TYPE_CHECKING:
     from kingslayer.clusters.backends.host_view import HostView
@@ -91,6 +98,8 @@ class Cluster:
 
     Attributes:
         info: what the system states about itself.
+        names, nodes: all machines for nodes, also the spares and those that are down on purpose.
+        on_roster: gets each new roster.
         services: the machines of the services that the nodes share, by name. They are not among `nodes`.
         outage: a message that names a shared service that has crashed since the boot; "" if none has.
         only_leader_is_ready: whether the system's `ready` is true on one node at a time.
@@ -120,6 +129,10 @@ class Cluster:
         self.watches_lease = False
         self.mistakes: set[str] = set()
         self.log_ends: dict[tuple[str, str], dict[int, float]] = {}
+        self.roster = Roster(dict.fromkeys(names, NodeState()))
+        self.on_roster: Callable[[Roster], object] = lambda roster: None
+        self.spares: Sequence[str] = ()
+        self.unused_spares: set[str] = set()
         self._hosts = Hosts()
         self._starting: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._receipts: dict[str, Receipts] = {}
@@ -129,6 +142,24 @@ class Cluster:
     def machines(self) -> Mapping[str, Node]:
         """All machines by name: first the cluster's nodes, then those of shared services such as a database."""
         return {**self.nodes, **self.services}
+
+    @property
+    def serving(self) -> list[str]:
+        """The members that should run."""
+        return self.roster.serving
+
+    def set_roster(self, roster: Roster) -> None:
+        """Say what the cluster should be from now on. This neither starts nor stops a server."""
+        if roster == self.roster:
+            return
+        self.roster = roster
+        self.unused_spares = {name for name in self.unused_spares if not roster.nodes[name].is_up}
+        self._tell_system_of_roster()
+        self.on_roster(roster)
+
+    def _tell_system_of_roster(self) -> None:
+        if isinstance(self.system, CanBeOperated):
+            self.system.follow([*self.nodes.values()], self.roster.members)
 
     async def up(self, paths: Sequence[Path], parts: Collection[str] = ()) -> None:
         """Start the machines.
@@ -178,7 +209,12 @@ class Cluster:
             await self.down()
 
     async def boot(
-        self, *, replaces_nodes: bool = False, facets: Collection[str] = (), relays_statements: bool = False
+        self,
+        *,
+        replaces_nodes: bool = False,
+        facets: Collection[str] = (),
+        relays_statements: bool = False,
+        spares: int = 0,
     ) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
 
@@ -189,17 +225,26 @@ class Cluster:
             replaces_nodes: whether the run's faults will replace nodes, for which some systems boot differently.
             facets: the groups of operations that the run uses. Some systems try them out during the boot.
             relays_statements: whether the nodes reach their services through the relay of the fault `statement`.
+            spares: how many of the last nodes are not started.
 
         Raises:
             ClusterError: the system does not serve in time.
             ContractError: the system's own code fails, or its nodes answer with values of a wrong type.
         """
         self._forget_last_boot()
+        founders = self.names[: len(self.names) - spares]
+        states = {name: NodeState() if name in founders else SPARE for name in self.names}
+        self.spares = self.names[len(founders) :]
+        self.unused_spares = {*self.spares}
+        self.roster = Roster(states, fails_over=self.info.available or bool(self.info.failover_s))
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes
         if isinstance(self.system, ProbesFacets):
             self.system.probed_facets = facets
+        await move_back(self)
         await asyncio.gather(*(node.wipe() for node in self.machines.values()))
+        if self._client_names:
+            self._client_names.begin()
 
         relays = [service.queries for service in self.services.values() if "queries" in self.parts]
         for relay in relays:
@@ -213,8 +258,10 @@ class Cluster:
                 await relay.arm("", (), None, hold_s=0.0, leaves_open=False, naming=self.info.lease.key)
 
         await self._boot_system()
+        if spares:
+            self._tell_system_of_roster()
         if is_users(self.system):
-            await asyncio.gather(*(self._check_hooks(name) for name in self.names))
+            await asyncio.gather(*(self._check_hooks(name) for name in founders))
         for relay in relays:
             await relay.forget()  # the statements of migrations never come again
         if "disk" in self.parts:
@@ -227,12 +274,14 @@ class Cluster:
         self.guessed_leader = None
         self.traffic = Traffic()
         self.outage = ""
+        self.on_roster = lambda roster: None
         self.log_ends = {(name, log): {} for name in self.names for log in self.system.logs}
 
     async def _boot_system(self) -> None:
         """Call the system's `boot`. If it fails while servers listen on ports that we cannot reach, say so."""
+        founders = [self.nodes[name] for name in self.serving]
         try:
-            await call(self.system, "boot", list(self.machines.values()))
+            await call(self.system, "boot", [*founders, *self.services.values()])
         except ClusterError as error:
             if blocked := await unreachable(self.nodes.values()):
                 message = f"{error.message}. This machine cannot connect to {', '.join(blocked)}"
@@ -301,6 +350,33 @@ class Cluster:
         node = self.nodes[name]
         return cast(Node, NodeAddress(name, self.relays[name].ip, node.folder)) if self.relays else node
 
+    def client_address(self, name: str) -> str:
+        """Return the address to which the new clients of a node connect."""
+        return self.relays[name].ip if self.relays else self.nodes[name].ip
+
+    def note_addresses(self, addresses: Mapping[str, str]) -> None:
+        """Record the new addresses of nodes that have moved. Their clients and relays follow."""
+        for name, ip in addresses.items():
+            self.nodes[name].ip = ip
+            if name in self.relays:
+                self.relays[name].follow(ip)
+        if self._client_names:
+            self._client_names.renumber(addresses)
+
+    def find_from_clients(self, ip: str) -> str:
+        """Return the Ethernet address to which the clients send the packets for `ip`; "" if none is known yet."""
+        return hardware_address_of(ip)
+
+    @property
+    def client_resolver(self) -> Resolver | None:
+        """What the names of the machines resolve to for the clients; None if they have no such names."""
+        resolver: Resolver | None = self._client_names or getattr(self.harness, "resolver", None)
+        return resolver
+
+    @property
+    def _client_names(self) -> ClientNames | None:
+        return self.backend.client_names if isinstance(self.backend, RemoteBackend) else None
+
     async def start_clients(self, count: int, config: RunConfig) -> None:
         """Start `count` processes to host all clients created from now on. With 0, clients run in this process.
 
@@ -311,7 +387,9 @@ class Cluster:
         self.clients = self._hosts.hosts
 
     async def end_clients(self) -> None:
-        """End the client processes."""
+        """End the client processes. This process no longer resolves the names of the machines."""
+        if self._client_names:
+            self._client_names.end()
         self.clients = {}
         await self._hosts.end()
 
@@ -335,7 +413,7 @@ class Cluster:
                 f"{self.system.name} has no facet (group of operations) named {name!r}", f"choose one of {known}"
             )
         if self.clients:  # the run has client processes
-            client: Facet = self._hosts.facet(name, node)
+            client: Facet = self._hosts.facet(name, node, {other: self.client_address(other) for other in self.nodes})
         else:
             with hook(self.system, f"facets[{name!r}]"):
                 client = make(self._as_clients_see(node), options)
@@ -350,7 +428,7 @@ class Cluster:
         )
 
     async def restart(self, name: str) -> None:
-        """Start the server of a node again, on its present data.
+        """Start the server of a node again, on its present data, unless the node is down on purpose.
 
         If the process starts, but the System's `start` then reports that it is not ready, that error is ignored.
 
@@ -361,8 +439,14 @@ class Cluster:
         """
         # A server may end at any time, so a heal and the supervisor may both find it dead.
         async with self._starting[name]:
-            if await self.machines[name].state() == "dead":
+            should_run = name in self.services or self.roster.nodes[name].is_up
+            if should_run and await self.machines[name].state() == "dead":
                 await self._start(name)
+
+    async def stop(self, name: str) -> None:
+        """Kill a node's server, after any start that is under way."""
+        async with self._starting[name]:
+            await self.nodes[name].signal(SIGKILL)
 
     async def _start(self, name: str) -> None:
         node = self.machines[name]
@@ -515,7 +599,7 @@ class Cluster:
         """Return the leader that most nodes name in the newest term; None if no node names one."""
         if not self.has_status:
             return self.guessed_leader
-        return leader_in(await asyncio.gather(*map(self._naming_itself, self.names), return_exceptions=True))
+        return leader_in(await asyncio.gather(*map(self._naming_itself, self.serving), return_exceptions=True))
 
     async def _naming_itself(self, name: str) -> NodeStatus:
         """Return a node's status. If a leader's status names no leader, fill in the node's own name."""
@@ -531,7 +615,7 @@ class Cluster:
         may_be_follower = why == NOT_READY and self.only_leader_is_ready and name in self.nodes
         if may_be_follower:
             reasons_of_others = await asyncio.gather(
-                *(self._why_not_ready(other) for other in self.names if other != name)
+                *(self._why_not_ready(other) for other in self.serving if other != name)
             )
             has_one_leader = reasons_of_others.count("") == 1
             with suppress(HarnessError):  # its machine may be gone

@@ -134,7 +134,7 @@ class Measuring:
         cluster = self._cluster
         found = Takeover(cluster.info.failover_s)
         awaits_takeover = any(step.successor and step.kind == "kill" for step in self._setup.drafted.steps)
-        if len(cluster.names) == 1 or not (self._survey.takeover or awaits_takeover):
+        if len(cluster.serving) == 1 or not (self._survey.takeover or awaits_takeover):
             return found
 
         async def measure() -> Takeover:
@@ -186,7 +186,7 @@ class Measuring:
         """
         cluster = self._cluster
         config = self._config
-        was_paused = len(cluster.names) >= NODES_FOR_FAILOVER
+        was_paused = len(cluster.serving) >= NODES_FOR_FAILOVER
         may_exit = config.workload == LEADERSHIP or (cluster.info.stops_by_design and is_users(cluster.system))
         return was_paused and bool(may_exit) and not recovery.is_virtual(config)
 
@@ -202,10 +202,11 @@ class Measuring:
         try:
             trial_only_facets = {*config.trial_facets} - {*self._facets}
             if trial_only_facets:  # facets may share keys, so the run needs a new boot
-                await unless(run.stop, cluster.boot(facets=config.trial_facets))
+                await unless(run.stop, cluster.boot(facets=config.trial_facets, spares=config.spare))
             boot = cluster.boot(
                 replaces_nodes=any(Effect.REPLACES_NODE in FAMILIES[name].effects for name in self._families),
                 facets=self._facets,
+                spares=config.spare,
                 relays_statements="statement" in self._families,
             )
             await unless(run.stop, boot)

@@ -201,7 +201,7 @@ class StandingCluster:
     def direct(self, config: RunConfig, test: str, ending_of: Callable[[BaseException], Ending]) -> DirectedRun:
         """Equip the machines for every possible fault, and return a run that a test is to direct."""
         draft = self._session.prepare(config, self._observer).as_experiment()
-        unsupported = impossible(config, self.backend, self._session.system)
+        unsupported = impossible(config, self.backend, system_of(draft.config))  # a test's options may matter
         possible = [
             name
             for name, family in nemesis.FAMILIES.items()
@@ -246,7 +246,7 @@ class StandingCluster:
 
     async def _make_ready(self, config: RunConfig, parts: frozenset[str], stop: Stop) -> None:
         allow_open_files(config)
-        await self._equip(config.node_names(), parts, stop)
+        await self._equip(config.machine_names(), parts, stop)
         self._renew_system(config, config.options)
 
     def wait_stoppably(self, work: Callable[[], Coroutine[Any, Any, T]], stop: Stop) -> T:

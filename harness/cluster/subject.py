@@ -50,7 +50,8 @@ from kingslayer.harness.run.runner import Job, Run, Started
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.run.signals.interrupt import Interrupted, unless
 from kingslayer.harness.run.worker import Drive
-from kingslayer.history.op import DOUBT, RUN, STATUS
+from kingslayer.history.op import DOUBT, ROSTER, RUN, STATUS
+from kingslayer.history.roster import Roster
 from kingslayer.nemesis.families.idle import IDLE
 from kingslayer.nemesis.schedule.run_plan import check_servers, families_of
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
@@ -192,6 +193,9 @@ class ClusterSubject(WorkloadSubject):
         # Doubts about the set-up are recorded because they may explain anomalies.
         for doubt in cluster.doubts:
             run.recorder.record(RUN, "info", DOUBT, None, None, msgspec.to_builtins(doubt))
+        cluster.on_roster = partial(_record_roster, run.recorder)
+        if self.config.spare:
+            cluster.on_roster(cluster.roster)
         # The firewall rules, mounts and limits, with which `finish` compares the healed nodes.
         self._conditions = await node_checks.conditions(cluster) if self.faults is not None else {}
         await recovery.look(cluster, run.recorder, run.observer.warn)
@@ -236,6 +240,8 @@ class ClusterSubject(WorkloadSubject):
         process = f"{STATUS}:{name}"
         watcher = self.shared.setting.watcher
         while True:
+            while not self._cluster.roster.nodes[name].is_up:
+                await watcher.pause(STATUS_POLL_S)
             recorder.record(process, "invoke", STATUS, name, None, None)
             try:
                 status = await self._cluster.status(name)
@@ -345,7 +351,7 @@ class ClusterSubject(WorkloadSubject):
         if self._replicas and not late_nodes:
             await unless(run.stop, self._replicas.catch_up())
         await unless(run.stop, self._pace.certainty.unless_proved(self._pace.read_back()))
-        can_compare_leaders = self._cluster.has_status and len(self._cluster.names) > 1
+        can_compare_leaders = self._cluster.has_status and len(self._cluster.serving) > 1
         if can_compare_leaders and not late_nodes:
             tests_successor = self.config.workload == LEADERSHIP and self.faults is not None
             wait_for_long_leadership = self._reigns.wait(tests_successor=tests_successor)
@@ -396,3 +402,7 @@ class ClusterSubject(WorkloadSubject):
 
     async def _store_sites(self, run: Run) -> None:
         self.site_hits = await node_checks.store_sites(self._cluster, run.folder)
+
+
+def _record_roster(recorder: Recorder, roster: Roster) -> None:
+    recorder.record(RUN, "info", ROSTER, None, None, msgspec.to_builtins(roster))

@@ -245,7 +245,7 @@ class Testbed:
                 observer.phase(f"starting {amount(config.nodes, 'node')}")
                 if self.sandbox:
                     # Here the subject only names and judges the run, so this cluster is never started.
-                    unused = Cluster(self.backend, self.system, config.node_names())
+                    unused = Cluster(self.backend, self.system, config.machine_names())
                     return await work(ClusterSubject(unused, prepared), stop)
                 async with self.cluster(config, stop, self.parts(prepared)) as cluster:
                     return await work(subject_of(cluster, prepared), stop)
@@ -260,7 +260,7 @@ class Testbed:
             stop: when set, the start is abandoned.
             parts: the node instrumentation that the faults need; see parts.Parts.
         """
-        cluster = Cluster(self.backend, self.system, config.node_names())
+        cluster = Cluster(self.backend, self.system, config.machine_names())
         await cluster.up_unless(stop, self.paths, parts)
         try:
             yield cluster

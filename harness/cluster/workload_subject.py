@@ -338,6 +338,7 @@ class WorkloadSubject(Subject):
         """
         setting = self.shared.setting
         drive.routes.exclusive_takes = EXCLUSIVE_TAKES
+        drive.follow(self._cluster.client_address)
         kept_plays = self._make_kept_plays(run, drive)
         self._pace = Pace(
             run,
@@ -403,7 +404,9 @@ class WorkloadSubject(Subject):
     async def _do_final_operations(self, run: Run, drive: Drive, late_nodes: list[str]) -> FinalOperations:
         """Let the clients do the workload's last steps, such as reading all keys, between two FINAL events."""
         timeout_s = self._pace.begin_last_phase(drive)
-        value = {"late": late_nodes, "nodes": len(self._cluster.names), "timeout_s": timeout_s}
+        serving = self._cluster.serving
+        await drive.confine(serving or self._cluster.names)
+        value = {"late": late_nodes, "nodes": len(serving), "timeout_s": timeout_s}
         # A server may hold back an expired lock or task for this long, so operations may rightly fail for longer.
         traits = traits_of(self.workload)
         delay_s = traits.delay_s + (traits.further_delay_s() if traits.further_delay_s else 0.0)
@@ -450,7 +453,7 @@ class WorkloadSubject(Subject):
         """Measure a hidden limit on the time to live. Only a user's system can declare one."""
         if is_users(self._cluster.system) and not (self._is_disturbed() or run.stop.is_set()):
             has_kept_holds = self._kept_script() is not None
-            nodes = self._cluster.names
+            nodes = self._cluster.serving
             looking = control_holds.look_for_ttl_limit(run, self.workload, nodes, has_kept_holds=has_kept_holds)
             await unless(run.stop, looking)
 

@@ -138,6 +138,7 @@ class Worker:
         timeout_ns: the timeout for future operations.
         listener: called after each operation.
         must_reconnect: it goes on as a new client before its next operation.
+        address_of: returns a node's address. A client whose node has moved is replaced before its next operation.
     """
 
     def __init__(
@@ -151,6 +152,8 @@ class Worker:
         self.context = context
         self.deadline_ns = 0
         self.must_reconnect = False
+        self.address_of: Callable[[str], str] = str
+        self._address = ""
         self._route = route
         self._node = None if route is None else route.node
         self._make_client = client
@@ -193,7 +196,8 @@ class Worker:
             ContractError: the client broke its protocol, and what it returned is not recorded; or the System's own code
                 fails when a fault is healed.
         """
-        if self.must_reconnect:
+        has_old_address = self._client is not None and self.address_of(self._node or "") != self._address
+        if self.must_reconnect or has_old_address:
             self.must_reconnect = False
             await self._retire()
         if self._client is None and not await self._reconnect(call):
@@ -285,7 +289,7 @@ class Worker:
 
     async def connect(self) -> None:
         """Open a client before the first operation. If that fails, the operation tries again, and records why."""
-        self._client = self._make_client(self._node or "")
+        self._client = self._new_client()
         begin_ns = self._recorder.now_ns()
         try:
             await limited(CONNECT_S, self._client.open)
@@ -335,6 +339,11 @@ class Worker:
         self._node = node
         await self._retire()
 
+    async def confine(self, nodes: Sequence[str], instead: str) -> None:
+        """Send an idle worker to another node, unless it is at one of these."""
+        if self.node not in nodes:
+            await (self.redirect(instead) if self._route else self.move(instead))
+
     def _reroute(self, call: Call, began_ns: int, reason: BaseException | None, *, answered: bool = False) -> bool:
         """Tell the worker's Route about a failed operation. Return whether the worker now talks to another node."""
         if self._route is None or not self._route.failed(call, began_ns, reason, answered=answered):
@@ -359,13 +368,18 @@ class Worker:
         self._cancellations = 0
         return True
 
+    def _new_client(self) -> Client:
+        node = self._node or ""
+        self._address = self.address_of(node)
+        return self._make_client(node)
+
     def _is_being_stopped(self) -> bool:
         """Return whether this worker is being stopped; if not, the client itself raised CancelledError."""
         return self._task is not None and self._task.cancelling() > 0
 
     async def _reconnect(self, call: Call) -> bool:
         """Open a client. If that fails, record the operation as fail, because it was never sent."""
-        client = self._make_client(self._node or "")
+        client = self._new_client()
         self._client = client
         reason: BaseException | None = None
         self._set_deadline("open", self._recorder.now_ns(), self._open_s)
@@ -441,6 +455,7 @@ class Drive:
     ) -> None:
         self._recorder = recorder
         self._make_client = client
+        self._address_of: Callable[[str], str] = str
         self._timeout_ns = int(timeout_s * SECOND_NS)
         nemesis_workers = 0 if nemesis is None else nemesis_workers
         workers = concurrency + nemesis_workers
@@ -480,6 +495,7 @@ class Drive:
         workers = len(self._workers)
         assert workers > len(self._clients)
         drive = Drive(self._recorder, self.routes.nodes, self._make_client, None, clients, timeout_s)
+        drive.follow(self._address_of)
         # Those numbers begin after the clients' and are `workers` apart. The new clients take them in turn.
         for context in drive.contexts:
             context.process = len(self._clients) + context.worker * workers
@@ -493,10 +509,17 @@ class Drive:
         """
         workers = len(self._workers)
         drive = Drive(self._recorder, [node], client, None, 1, timeout_s)
+        drive.follow(self._address_of)
         (context,) = drive.contexts
         context.process = len(self._clients) + number * workers
         context.workers = EXTRA_CLIENTS_MAX * workers
         return drive
+
+    def follow(self, address_of: Callable[[str], str]) -> None:
+        """Let the clients follow their nodes to new addresses, also those of the drives that this one makes."""
+        self._address_of = address_of
+        for worker in self._clients:
+            worker.address_of = address_of
 
     def reconnect(self) -> None:
         """Let each client make a new connection before its next operation."""
@@ -514,6 +537,14 @@ class Drive:
     async def redirect(self, worker: int, node: str) -> None:
         """Let an idle worker go on as a new process at this node."""
         await self._clients[worker].redirect(node)
+
+    async def confine(self, nodes: Sequence[str]) -> None:
+        """Let the idle workers ask only these nodes from now on."""
+        if [*nodes] == [*self.routes.nodes]:
+            return
+        self.routes.nodes = nodes
+        for number, worker in enumerate(self._clients):
+            await worker.confine(nodes, instead=nodes[number % len(nodes)])
 
     def observe(self, listener: Listener) -> None:
         """Register a listener that is called after each client operation."""

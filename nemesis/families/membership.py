@@ -26,7 +26,7 @@ from contextlib import ExitStack, suppress
 from enum import Enum, auto
 from functools import partial
 from random import Random
-from typing import Any, Final, Literal, TypeVar, cast
+from typing import Any, Final, Literal, TypeVar
 
 from kingslayer.api.errors import ClusterError, FaultError
 from kingslayer.api.member_changes import CanDismiss, RemovalRefused
@@ -36,7 +36,8 @@ from kingslayer.history.effects import CAME_BACK, Effect
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.family import HEALTH, Family
 from kingslayer.nemesis.joiner import Joiner
-from kingslayer.nemesis.measure import LOGS, POLLS_MAX, applied_index, signal_servers, states, until, wait_states
+from kingslayer.nemesis.measure import LOGS, POLLS_MAX, applied_index, signal_servers, states, wait_states
+from kingslayer.nemesis.member_lists import listed_again, membership_of, wait_for_lists
 from kingslayer.nemesis.targets import LEADER, TargetParams
 from kingslayer.platforms.signals import SIGKILL
 
@@ -58,9 +59,6 @@ JOIN_WAITS_MAX: Final = 4
 UNDER_LOAD_S: Final = 5.0
 JOIN: Final = "join"
 """After UNDER_LOAD_S of a join into a large state, the clients stop for this reason."""
-LISTED_S: Final = 2.0
-"""How long all members must list a removed node before that counts."""
-WRITE_WITHIN_S: Final = 30.0
 PROGRESS_S: Final = 5.0
 """A joining node is stuck if its applied index does not grow for this long."""
 
@@ -240,43 +238,24 @@ class MembershipFault(Combining):
     async def _look_for_removed(self) -> bool:
         """Note the removed nodes that all others list again for a while. Return False if that cannot be judged now.
 
-        A member that has just restarted may show an old list, and a removed server that runs on may rightly join again.
-        After other faults, all may show an old list until a new leader commits something.
+        A removed server that runs on may rightly join again.
         """
         listed = self._nodes_with(_Removal.CONFIRMED)
         is_confirmed = listed and self._dismisser and info_of(self._cluster.system).keeps_removals
         if not is_confirmed or self._runs_on or self._is_disturbed():
             return False
 
-        staying = [node for name, node in self._cluster.nodes.items() if name not in self._removals]
-        for is_second_look in (False, True):
-            if is_second_look and listed:
-                if self._params.shares and not await self._sees_write():
-                    return False
-                await asyncio.sleep(LISTED_S)
-            lists = await asyncio.gather(*map(self._system().members, staying), return_exceptions=True)
-            if any(isinstance(members, BaseException) for members in lists):
-                return False
-            listed = [name for name in listed if all(name in cast("frozenset[str]", members) for members in lists)]
-        if listed and self._is_disturbed():
+        staying = [name for name in self._cluster.roster.serving if name not in self._removals]
+        came_back = await listed_again(self._cluster, listed, staying, needs_write=bool(self._params.shares))
+        if came_back is None or (came_back and self._is_disturbed()):
             return False
-        self._came_back = listed
+        self._came_back = came_back
         return True
-
-    async def _sees_write(self) -> bool:
-        """Return whether the cluster acknowledges a client's write within WRITE_WITHIN_S."""
-        clock = asyncio.get_running_loop().time
-        deadline_s = clock() + WRITE_WITHIN_S
-        writes = self._cluster.traffic.writes
-        before = writes.total()
-        while writes.total() == before and clock() < deadline_s:
-            await asyncio.sleep(WATCH_S)
-        return writes.total() > before
 
     def _targets(self) -> list[str]:
         """Return the nodes that are to leave. A node whose server has another fault is replaced by a free one."""
         planned = list(dict.fromkeys(self._params.nodes))
-        count_max = len(self._cluster.nodes) - STAYING_MIN if self._dismisser else 1
+        count_max = len(self._cluster.roster.serving) - STAYING_MIN if self._dismisser else 1
         if len(planned) > count_max:
             self._notes.append(f"only {count_max} of these {len(planned)} nodes can be away at once")
             planned = planned[:count_max]
@@ -295,7 +274,7 @@ class MembershipFault(Combining):
         for other in self.neighbours():
             if other.family.disturbs_servers:
                 busy.update(self._cluster.nodes if other.family.cluster_wide else other.nodes)
-        return [name for name in self._cluster.nodes if name not in busy]
+        return [name for name in self._cluster.roster.serving if name not in busy]
 
     async def _remove(self, name: str) -> _Removal:
         """Ask for one node's removal, and record and return the outcome."""
@@ -489,34 +468,14 @@ class MembershipFault(Combining):
         return await self._wait_for_members(set(self._cluster.nodes))
 
     def _system(self) -> HasMembership:
-        system = self._cluster.membership
-        if system is None:
-            raise FaultError("this system does not support membership changes", "remove membership from --nemesis")
-        return system
+        return membership_of(self._cluster)
 
     async def _wait_for_members(self, wanted: set[str], ignored: Sequence[str] = ()) -> list[str]:
-        """Poll the nodes in `wanted` until each lists exactly `wanted` besides `ignored`. Return their names."""
-        system = self._system()
-        nodes = self._cluster.nodes
-        names = [name for name in nodes if name in wanted]
-
-        async def find_mismatches() -> list[str]:
-            answers = await asyncio.gather(*(system.members(nodes[name]) for name in names), return_exceptions=True)
-            mismatches = [mismatch_of(name, answer) for name, answer in zip(names, answers, strict=True)]
-            return [mismatch for mismatch in mismatches if mismatch]
-
-        def mismatch_of(name: str, members: frozenset[str] | BaseException) -> str:
-            if isinstance(members, BaseException):
-                return f"{name} does not report its members: {str(members) or type(members).__name__}"
-            known = members.difference(ignored) & nodes.keys()  # clients may add members that are not nodes
-            return "" if known == wanted else f"{name} reports the members {', '.join(sorted(known))}"
-
-        await until(
-            find_mismatches,
-            f"the nodes do not all report the expected members {', '.join(names)}",
-            LOGS,
-            polls_max=self._polls_max,
-        )
+        """Poll those of `wanted` that should run, until each lists exactly `wanted` besides `ignored`."""
+        roster = self._cluster.roster
+        names = [name for name in roster.members if name in wanted]
+        asked = [name for name in roster.serving if name in wanted]
+        await wait_for_lists(self._cluster, lambda: asked, names, ignored=ignored, polls_max=self._polls_max)
         return names
 
 

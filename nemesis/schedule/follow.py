@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from kingslayer.generator.base import Context, Generator, Source, Wait
 from kingslayer.history.effects import GROW
 from kingslayer.history.op import AWAIT, HEAL, INJECT, Call, EventType
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis.families import family
 from kingslayer.nemesis.groups import GROUP
 from kingslayer.nemesis.points import IS_SILENT, NEW_SITE
@@ -154,7 +155,7 @@ class _FaultProgress:
 
         A later fault may be what causes a trigger event, and a later heal what lets a change of members finish.
         """
-        is_interruptible = self.step.kind == "membership" and self.step.params.get("shares")
+        is_interruptible = self.step.kind == OPERATE or (self.step.kind == "membership" and self.step.params.get("shares"))
         return self.state != "waiting" and not (self.state == "injecting" and is_interruptible)
 
     def delay(self, seconds: float) -> None:

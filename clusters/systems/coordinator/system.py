@@ -89,6 +89,7 @@ class Coordinator(MemberSystem):
         "transactions": "CoordinatorTransactions",
         "keyspace": "CoordinatorKeyspace",
     }
+    node_flags = ("bug", "entries")
     port = CLIENT_PORT
     backends = ("docker", "netns", "simulated")
     log_patterns: ClassVar = {

@@ -87,7 +87,8 @@ async def _move_leader(
     if leader is None:
         raise OSError("there is no leader to transfer the leadership from")
 
-    successor = next(other for other in nodes if other is not leader)
+    living = [other for other in nodes if other is not leader and await other.state() != "dead"]
+    successor = next(iter(living or (other for other in nodes if other is not leader)))
     ids = status.ids() if members is None else await members.ids(leader)
     successor_values = description.member_values(system.values(successor))
     await step({**system.values(leader), **successor_values, MEMBER_ID: ids.get(successor.name, "")})

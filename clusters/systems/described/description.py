@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -147,12 +147,15 @@ class Description:
         """Return a prefix for error messages, such as "my.toml: [server] start"."""
         return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
 
-    def values(self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str]) -> dict[str, Any]:
+    def values(
+        self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str], outsiders: Collection[str] = ()
+    ) -> dict[str, Any]:
         """Return the values of template placeholders, such as {ip} and {peers}, for one node.
 
         Args:
             node: one of the nodes, or a proxy with its name. The machine of a service counts as a first node.
             chosen: the version and the options of the run.
+            outsiders: the nodes that are no members. They keep their {index}, and are nobody's peers.
         """
         names = [peer.name for peer in nodes]
 
@@ -167,16 +170,17 @@ class Description:
                 "folder": machine.folder,
             }
 
-        peers = {peer.name: templates.fill(self.server.peer, own_values(peer)) for peer in nodes}
-        words = {peer.name: templates.fill_words(self.server.peer.split(), own_values(peer)) for peer in nodes}
+        members = [peer for peer in nodes if peer.name not in outsiders]
+        peers = {peer.name: templates.fill(self.server.peer, own_values(peer)) for peer in members}
+        words = {peer.name: templates.fill_words(self.server.peer.split(), own_values(peer)) for peer in members}
         return own_values(node) | {
             # {peers:words} becomes several arguments of a command, whereas {peers} is one.
             "peers:words": [word for peer_words in words.values() for word in peer_words],
             "others:words": [word for name, peer_words in words.items() if name != node.name for word in peer_words],
             "peers": self.server.separator.join(peers.values()),
             "others": self.server.separator.join(peer for name, peer in peers.items() if name != node.name),
-            "first": nodes[0].ip,
-            "count": len(nodes),
+            "first": members[0].ip,
+            "count": len(members),
             "here": str(self.folder),
         }
 
@@ -444,6 +448,7 @@ def _info(document: DescriptionFile, server: ServerTable, client: ClientTable, r
         outlives_full_disk=document.outlives_full_disk,
         no_errors=document.no_errors,
         available=document.available,
+        addresses_change=document.addresses_change,
         stateless=document.stateless,
         not_in_all=document.not_in_all,
         log_excuses=server.log_excuses,

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import math
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from typing import Annotated, Any, Final, Protocol
 
@@ -45,8 +45,7 @@ class MembersTable(msgspec.Struct, kw_only=True):
     leaves or joins.
 
     A joining node starts with `join` of `[server]`, or else with `start`. There, `{peers}`, `{others}` and `{count}`
-    include the nodes that are removed at the moment. If your server needs the exact list, start it with a script that
-    asks `{first}`.
+    include the nodes that the fault `membership` has removed, but no spares, and none that a test has removed.
     """
 
     list: Annotated[Any, shape("member-list")]
@@ -108,6 +107,7 @@ class DescribedMembers:
 
     Attributes:
         has_ids: whether the `list` step gives a path to each member's id.
+        outsiders: the spares, and the nodes that an operator's step has removed.
 
     Raises:
         UsageError: the description is wrong.
@@ -146,6 +146,7 @@ class DescribedMembers:
         self._removed: set[str] = set()  # of those, the ones whose removal was confirmed
         self._joining: set[str] = set()  # of those, the ones that were started anew
         self._has_replaced_member = False
+        self.outsiders: Collection[str] = ()
 
     async def members(self, node: Node) -> frozenset[str]:
         """Return the names of the members that a node lists."""
@@ -169,9 +170,11 @@ class DescribedMembers:
             if name := _node_in(paths["node"].read_item(item, values), nodes):
                 ids_by_name[name] = paths["id"].read_item(item, values)
 
-        if len(ids_by_name) < max(1, len(nodes) - max(1, len(self._leaving))):
+        count = len(nodes) - len(self.outsiders)
+        leaving = self._leaving.difference(self.outsiders)
+        if len(ids_by_name) < max(1, count - max(1, len(leaving))):
             raise unreadable(
-                f"{self.where} list: the member list contains only {len(ids_by_name)} of {len(nodes)} nodes: "
+                f"{self.where} list: the member list contains only {len(ids_by_name)} of {count} nodes: "
                 f"{excerpt(listed)}"
             )
         return ids_by_name
@@ -217,7 +220,7 @@ class DescribedMembers:
             if node.name not in ids:
                 if asked is not node:  # its own list is no confirmation
                     confirmed_by.add(asked.name)
-                if len(confirmed_by) <= len(members) // 2:
+                if len(confirmed_by) <= (len(members) - 1) // 2:  # a majority of those that stay
                     raise _NoMajorityYet
                 return
 
@@ -259,7 +262,8 @@ class DescribedMembers:
         The steps in `announce` run before its server starts, and those in `add` afterwards.
         """
         others = self._others(node)
-        for contact in others:
+        living = [other for other in others if await other.state() != "dead"]
+        for contact in living or others:
             # A server that is already joining may have acknowledged writes, so it keeps its data.
             if node.name not in self._joining or await node.state() == "dead":
                 await self.remove(node)  # an earlier try may have added it
@@ -315,7 +319,8 @@ class DescribedMembers:
 
     def _others(self, node: Node) -> list[Node]:
         """Return the other members. A removed node may run on, but its list of members is stale."""
-        return [other for other in self._host.nodes if other.name != node.name and other.name not in self._removed]
+        excluded = {node.name, *self._removed, *self.outsiders}
+        return [other for other in self._host.nodes if other.name not in excluded]
 
     async def _retry_on_nodes(
         self, nodes: Sequence[Node], ask: Callable[[Node], Awaitable[None]], failure: str, joining: Node | None = None

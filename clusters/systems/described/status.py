@@ -153,11 +153,9 @@ class StatusFetcher:
         """
         idle = self._idle_programs
         self._idle_programs = {}
-        self._nodes = nodes
         await asyncio.gather(*(channel.close() for channel in idle.values()))
         self._names_by_id = {}
-        if self._table.id is not None and "id" not in self._paths:  # the id is a template
-            self._names_by_id = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
+        self.follow(nodes)
 
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + PATIENCE_S
@@ -168,6 +166,12 @@ class StatusFetcher:
             if loop.time() >= deadline_s:
                 raise error
             await asyncio.sleep(PAUSE_S)
+
+    def follow(self, nodes: Sequence[Node]) -> None:
+        """Learn of all nodes that a status may name."""
+        self._nodes = nodes
+        if self._table.id is not None and "id" not in self._paths:  # the id is a template
+            self._names_by_id = {templates.fill(self._table.id, self._values(node)): node.name for node in nodes}
 
     async def _implausibility(self) -> ContractError | None:
         """Return an error if the roles suggest a wrong description: all nodes lead, or a leader names another one."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import re
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
@@ -48,11 +49,13 @@ from kingslayer.clusters.systems.described.shared_state import facet_to_probe, k
 from kingslayer.clusters.systems.described.starter import Starter
 from kingslayer.clusters.systems.described.status import StatusFetcher
 from kingslayer.clusters.systems.described.steps import MACHINE_PID, SendStep, step_of
+from kingslayer.clusters.systems.described.tables import VERSION
 from kingslayer.clusters.systems.described.templates import Values, names_in
 from kingslayer.clusters.systems.described.upgrades import Upgrades
 from kingslayer.clusters.systems.shared.answers import answers
+from kingslayer.clusters.systems.shared.choices import choose
 from kingslayer.clusters.systems.shared.http import Reply
-from kingslayer.clusters.systems.shared.server import LOG, log_tail, write_files
+from kingslayer.clusters.systems.shared.server import LOG, log_tail, require_on_node, write_files
 from kingslayer.history.doubts import OLD_DATA, Doubt
 from kingslayer.text.quoting import command_line
 from kingslayer.text.secrets import masked
@@ -110,6 +113,11 @@ class DescribedSystem:
         self._contacts: dict[str, Node] = {}
         self.upgraded: set[str] = set()
         self._machines: Sequence[Node] = ()
+        self._outsiders: Collection[str] = ()
+        self._own_choices: dict[str, dict[str, str]] = {}
+        self._servers_by_choices: dict[frozenset[tuple[str, str]], Servers] = {}
+        self._configured_ips: dict[str, list[str]] = {}
+        self._configured: dict[str, dict[str, str]] = {}
 
         commands_of(description)  # only to report mistakes now, before anything is installed
         self._starter = Starter(description)
@@ -323,7 +331,7 @@ class DescribedSystem:
 
     async def install_next(self) -> Sequence[Path]:
         """Prepare the version to which the fault `upgrade` switches, and return the paths that the nodes need."""
-        return self._next_servers.paths
+        return self._servers_with({"version": self.next_version}).paths
 
     async def running_version(self, node: Node) -> str:
         """Ask a node which version it runs."""
@@ -348,6 +356,9 @@ class DescribedSystem:
         if self._members is not None:
             self._members.reset()
         self.upgraded = set()
+        self._outsiders = ()
+        self._own_choices = {}
+        self._configured = {}
         try:
             await self._boot_once()
         except (ClusterError, ContractError) as error:
@@ -662,6 +673,7 @@ class DescribedSystem:
             await service.start(node, values, self._machines)
             return
 
+        await self._configure_for_new_addresses(node)
         launch = self._launch(node)
         if self._roles is not None:
             await self._roles.starting(node)
@@ -679,6 +691,47 @@ class DescribedSystem:
         """Restart a removed node without data, to rejoin through `contact`, which the placeholder {first} now names."""
         self._contacts[node.name] = contact
         await self._configure_and_start(node)
+
+    def follow(self, nodes: Sequence[Node], members: Collection[str]) -> None:
+        """See CanBeOperated."""
+        if len(nodes) > len(self._nodes) and self.description.server.compose is not None:
+            raise UsageError(f"{self.description.file}: a compose file allows no spare", "leave out `spare`")
+        self.nodes = [*nodes, *(machine for machine in self._machines if machine.name in self._services)]
+        self._outsiders = [node.name for node in nodes if node.name not in members]
+        if self._members is not None:
+            self._members.outsiders = self._outsiders
+        if self._status is not None:
+            self._status.follow(self._nodes)
+
+    async def reconfigure(self, node: Node, options: Mapping[str, Any]) -> None:
+        """See CanBeOperated. The files of `config` are written again if they have changed."""
+        if options:
+            choices = self._own_choices.get(node.name, {}) | self._checked_choices(options)
+            servers = self._servers_with(choices)
+            if "version" in options:
+                await require_on_node(node, servers.paths, choices["version"])
+                self.upgraded.discard(node.name)
+            self._own_choices[node.name] = choices
+        if self._config_of(node) != self._configured.get(node.name, {}):
+            await self._configure(node)
+
+    def _checked_choices(self, options: Mapping[str, Any]) -> dict[str, str]:
+        """Return a test's options for one node as text, or raise UsageError."""
+        description = self.description
+        if description.server.compose is not None:
+            raise UsageError(f"{description.file}: a node of a compose file has no options", "leave them out")
+
+        choices = {name: str(value) for name, value in options.items()}
+        for name, value in choices.items():
+            if name == "version":
+                if not re.fullmatch(VERSION, value):
+                    raise UsageError(f"{value!r} is not a valid version", "give it as it should replace {version}")
+            elif name not in description.options:
+                known = ", ".join(("version", *description.options))
+                raise UsageError(f"{description.file} has no option {name!r}", f"choose from {known}")
+            elif description.options[name]:  # without a list, any value will do
+                choose(name, choices, description.options[name], description.file)
+        return choices
 
     async def ready(self, node: Node) -> bool:
         """Return whether a node passes its `ready` check."""
@@ -718,7 +771,7 @@ class DescribedSystem:
     @cached_property
     def _servers(self) -> Servers:
         """What launches the servers at the run's first version. Creating it copies programs or unpacks images."""
-        return self._servers_of(self.version) if self.description.server.compose is None else self._compose_servers
+        return self._servers_with({}) if self.description.server.compose is None else self._compose_servers
 
     @cached_property
     def _compose_servers(self) -> ComposeServers:
@@ -734,24 +787,30 @@ class DescribedSystem:
 
         return ComposeBoot(self._compose_servers, self._starter, self._machines)
 
-    @cached_property
-    def _next_servers(self) -> Servers:
-        return self._servers_of(self.next_version)
+    def _servers_with(self, choices: Mapping[str, str]) -> Servers:
+        """Return what launches the servers with another version or other options. The first call fetches the files."""
+        chosen = {**self._chosen, **choices}
+        key = frozenset(chosen.items())
+        if key not in self._servers_by_choices:
+            servers_class = ProgramServers if self.description.server.image is None else ImageServers
+            self._servers_by_choices[key] = servers_class(self.description, chosen)
+        return self._servers_by_choices[key]
 
-    def _servers_of(self, version: str) -> Servers:
-        """Fetch one version of the server's program or image, and return what launches it."""
-        servers_class = ProgramServers if self.description.server.image is None else ImageServers
-        return servers_class(self.description, self._chosen | {"version": version})
+    def _choices_of(self, node: Node) -> dict[str, str]:
+        """Return the version and the options in which a node differs from the run."""
+        own = self._own_choices.get(node.name, {})
+        return own | {"version": self.next_version} if node.name in self.upgraded else own
 
     def _launch(self, node: Node) -> Launch:
-        """Return how to start a node's server, in the next version if the node has been upgraded."""
-        servers = self._next_servers if node.name in self.upgraded else self._servers
+        """Return how to start a node's server."""
+        choices = self._choices_of(node)
+        servers = self._servers_with(choices) if choices else self._servers
         return servers.launch(self.values(node), self._machines)
 
     def values(self, node: Node) -> Values:
         """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
-        chosen = self._chosen | {"version": self.next_version} if node.name in self.upgraded else self._chosen
-        values = self.description.values(node, self._nodes, chosen) | self._secrets
+        chosen = self._chosen | self._choices_of(node)
+        values = self.description.values(node, self._nodes, chosen, self._outsiders) | self._secrets
         ips = {machine.name: machine.ip for machine in self._machines}
         for name in self.description.services:
             service = self._stores.get(name)
@@ -766,9 +825,28 @@ class DescribedSystem:
 
     async def _configure_and_start(self, node: Node) -> None:
         """Write the files of `config` in [server] to an empty node, and start its server."""
-        if config := self.description.server.config:
-            await write_files(node, {name: templates.fill(text, self.values(node)) for name, text in config.items()})
+        await self._configure(node)
         await self.start(node)
+
+    async def _configure(self, node: Node) -> None:
+        if files := self._config_of(node):
+            await write_files(node, files)
+            self._configured[node.name] = files
+            self._configured_ips[node.name] = [other.ip for other in self._nodes]
+
+    async def _configure_for_new_addresses(self, node: Node) -> None:
+        """After a move, write the files of `config` that have changed. The server may have rewritten the others."""
+        ips = [other.ip for other in self._nodes]
+        if node.name not in self._configured or self._configured_ips[node.name] == ips:
+            return
+        files = self._config_of(node)
+        written = self._configured[node.name]
+        await write_files(node, {name: text for name, text in files.items() if text != written.get(name)})
+        self._configured[node.name] = files
+        self._configured_ips[node.name] = ips
+
+    def _config_of(self, node: Node) -> dict[str, str]:
+        return {name: templates.fill(text, self.values(node)) for name, text in self.description.server.config.items()}
 
     async def _retry_step(self, node: Node, step: SendStep, key: str, limit_s: float) -> None:
         """Retry a start-up check or command, such as `ready`, until it succeeds. `limit_s` limits each attempt.

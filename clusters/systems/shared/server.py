@@ -6,8 +6,9 @@ import asyncio
 import logging
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from importlib import import_module
 from importlib.util import find_spec
@@ -19,7 +20,7 @@ from typing import Any, ClassVar, Final, Self
 
 from kingslayer.api.errors import ClusterError, InternalError, UsageError
 from kingslayer.api.facets import Facet
-from kingslayer.api.protocols import FacetFactory, Node
+from kingslayer.api.protocols import FacetFactory, HasMembership, Node
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.shared.builds import Build, ServerProgram
@@ -29,6 +30,8 @@ from kingslayer.text.extras import CLIENTS, install_extra
 LOG: Final = "server.log"
 SETTINGS: Final = ("default", "random")
 """The values of the option `settings`."""
+BY_NAME: Final = ("off", "on")
+"""The values of the option `by_name`."""
 POLL_S: Final = 0.01
 POLL_S_MAX: Final = 0.1
 """The pause between two looks at a starting server grows, so that they do not take the CPU that it needs."""
@@ -63,6 +66,7 @@ class ServerSystem(ABC):
         builds: the hash of that build by its kind, for run.json; empty for a release.
         tunable: the server's own settings, with the values from which `settings=random` draws. None of them may
             weaken a promise.
+        is_by_name: whether the servers know each other by their host names, so that their addresses may change.
         drawn: the settings that were drawn from the seed; empty without that option.
         clients: by facet, the name of the client's class. The class takes the address of a node; that of a register
             also takes the option `reads`, where the system has it. Varieties are named "lock=recipe".
@@ -70,6 +74,7 @@ class ServerSystem(ABC):
         nodes: the nodes of the cluster. `boot` sets them, or the harness in a client process.
         extra: the optional dependencies of kingslayer that the clients import; "" where they need none.
         boots_with_client: `boot` needs them too, even if the user brings another client.
+        node_flags: the server's own flags that a test may set for single nodes.
         environment: the variables that every build of the server gets.
         commands: by node name, the command line of its server; `boot` sets them.
 
@@ -95,6 +100,7 @@ class ServerSystem(ABC):
     extra: ClassVar[str] = ""
     boots_with_client: ClassVar[bool] = False
     environment: ClassVar[Mapping[str, str]] = MappingProxyType({})
+    node_flags: ClassVar[Sequence[str]] = ()
     backends: Sequence[str] = ("docker", "netns", "ssh")
     logs: Sequence[str] = (LOG,)
 
@@ -115,6 +121,9 @@ class ServerSystem(ABC):
             self.backends = [name for name in self.backends if name != "simulated"]
 
         self.chosen = {name: choose(name, options, allowed, self.title) for name, allowed in self.options.items()}
+        self.is_by_name = self.chosen.get("by_name") == "on"
+        if self.is_by_name:
+            self._add_facts(addresses_change=True)
         random = Random(f"settings {options.get('seed')}")  # noqa: S311 (to replay, not to hide)
         tunable = self.tunable if self.chosen.get("settings") == "random" else {}
         self.drawn = {name: random.choice(values) for name, values in tunable.items()}
@@ -122,6 +131,27 @@ class ServerSystem(ABC):
         self.facets: dict[str, FacetFactory] = {facet: partial(self._facet, facet) for facet in self.clients}
         self.nodes: Sequence[Node] = ()
         self.commands: dict[str, Sequence[str]] = {}
+        self._flags: dict[str, dict[str, Any]] = {}
+
+    def _add_facts(self, **facts: Any) -> None:
+        """Give this object an `info` with further facts, which follow from its options."""
+        vars(self)["info"] = replace(self.info, **facts)
+
+    @property
+    def why_no_names(self) -> str:
+        """Why the faults `dns` and `move` are impossible; "" if they are possible."""
+        if self.is_by_name:
+            return ""
+        remedy = "; set the option by_name=on" if "by_name" in self.options else ""
+        return f"its servers know each other by their addresses{remedy}"
+
+    def host(self, node: Node) -> str:
+        """Return the name or the address by which the servers know a node."""
+        return node.name if self.is_by_name else node.ip
+
+    def listen_ip(self, node: Node) -> str:
+        """Return the address on which a node's server listens."""
+        return "0.0.0.0" if self.is_by_name else node.ip  # noqa: S104 (on the network of the nodes)
 
     def default_version(self) -> str:
         """Return the version for a user who names none."""
@@ -201,10 +231,38 @@ class ServerSystem(ABC):
         # An upgraded node runs another program, with the same arguments.
         installed = self.installed_on(node)
         arguments = self.commands[node.name][len(self.installed.command) :]
-        argv = [*installed.command, *arguments]
+        argv = [*installed.command, *_with_flags(arguments, self._flags.get(node.name, {}))]
         second_argv = [*installed.command, *second_arguments] if (second_arguments := self.beside(node)) else []
         env = {**installed.environment, **self.environment}
         await node.start(argv, env=env, log=LOG, root=installed.root, beside=second_argv)
+
+    def follow(self, nodes: Sequence[Node], members: Collection[str]) -> None:
+        """See CanBeOperated."""
+        if len(members) < len(nodes) and not isinstance(self, HasMembership):
+            raise UsageError(f"{self.title} cannot add members here, so it can use no spare", "leave out `spare`")
+        self.nodes = nodes
+
+    async def reconfigure(self, node: Node, options: Mapping[str, Any]) -> None:
+        """See CanBeOperated. An option is one of `node_flags`, with underscores for hyphens."""
+        if node.name not in self.commands:
+            raise UsageError(f"{node.name} is a spare, which {self.title} starts only as a new member", "use `add`")
+
+        flags = {name.replace("_", "-"): value for name, value in options.items()}
+        if version := flags.pop("version", None):
+            await self.choose_version(node, str(version))
+        if unknown := [name for name in flags if name not in self.node_flags]:
+            known = ", ".join(name.replace("-", "_") for name in ("version", *self.node_flags))
+            what = f"a node of {self.title} has no option {unknown[0].replace('-', '_')!r}"
+            raise UsageError(what, f"choose from {known}")
+        for name in flags.keys() & self.options.keys():
+            value = choose(name, {name: str(flags[name])}, self.options[name], self.title)
+            flags[name] = None if value == "none" else value
+        self._flags[node.name] = self._flags.get(node.name, {}) | flags
+
+    async def choose_version(self, node: Node, version: str) -> None:
+        """Let a node start with this version next, or raise UsageError."""
+        if version != self.version:
+            raise UsageError(f"{self.title} has only the version {self.version} here", "leave out `version`")
 
     def installed_on(self, node: Node) -> Installed:
         """Return the files with which a node's server starts next."""
@@ -310,3 +368,21 @@ async def write_files(node: Node, files: Mapping[str, str]) -> None:
     code, output = await node.run(["sh", "-c", _WRITE, "sh", node.folder, *words])
     if code:
         raise InternalError(f"{node.name}: cannot write {', '.join(files)}: {output.strip()}")
+
+
+async def require_on_node(node: Node, paths: Iterable[Path], version: str) -> None:
+    """Raise UsageError unless a node can read the files of another version. It gets them only when it is created."""
+    for path in paths:
+        code, _ = await node.run(["test", "-e", str(path)])
+        if code:
+            raise UsageError(
+                f"{node.name} does not have the version {version}", f"run pytest with --cluster-upgrade-to={version}"
+            )
+
+
+def _with_flags(arguments: Sequence[str], flags: Mapping[str, Any]) -> list[str]:
+    """Return a command's arguments with other values for some flags. None and False leave a flag out."""
+    replaced = tuple(f"--{name}" for name in flags)
+    kept = [argument for argument in arguments if argument.partition("=")[0] not in replaced]
+    given = {name: value for name, value in flags.items() if value is not None and value is not False}
+    return [*kept, *(f"--{name}" if value is True else f"--{name}={value}" for name, value in given.items())]

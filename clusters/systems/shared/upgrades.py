@@ -13,7 +13,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.protocols import Node
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.shared.choices import numbers
-from kingslayer.clusters.systems.shared.server import ServerSystem
+from kingslayer.clusters.systems.shared.server import ServerSystem, require_on_node
 
 
 class UpgradeSystem(ServerSystem):
@@ -63,6 +63,17 @@ class UpgradeSystem(ServerSystem):
     async def install_next(self) -> Sequence[Path]:
         """See HasUpgrades."""
         return self._next.installed.paths
+
+    async def choose_version(self, node: Node, version: str) -> None:
+        """See ServerSystem."""
+        if version == self.version:
+            self.upgraded.discard(node.name)
+            return
+        if version != self.next_version:
+            what = f"this session has no {self.title} {version}"
+            raise UsageError(what, f"run pytest with --cluster-upgrade-to={version}")
+        await require_on_node(node, await self.install_next(), version)
+        self.upgraded.add(node.name)
 
     def installed_on(self, node: Node) -> Installed:
         """Return the next version for a node that was upgraded."""

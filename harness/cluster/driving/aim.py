@@ -81,7 +81,8 @@ class Aim:
             return self._cluster.guessed_leader
 
         self.has_taken_turns = True
-        node = self._cluster.names[(episode - 1) % len(self._cluster.names)]
+        names = self._cluster.serving or self._cluster.names
+        node = names[(episode - 1) % len(names)]
         if self._scenario.aims_at_leader():
             # The scenario's checker needs to know whether each node has had its turn.
             self._run.recorder.record(RUN, "info", TURN, node, episode, None)

@@ -67,7 +67,7 @@ class CapacityProbe:
     async def _leader_first(self) -> list[str]:
         """Return the nodes to try. Perhaps only one of them serves."""
         leader = await self._cluster.leader()
-        return sorted(self._cluster.names, key=lambda name: name != leader)
+        return sorted(self._cluster.serving, key=lambda name: name != leader)
 
     async def _largest_bytes(self, part: Part, node: str) -> int:
         largest_bytes = 0

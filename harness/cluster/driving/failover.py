@@ -27,7 +27,7 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
     """
     loop = asyncio.get_running_loop()
     leader = await cluster.leader()
-    if leader not in cluster.nodes or len(cluster.names) < NODES_FOR_FAILOVER:
+    if leader not in cluster.nodes or len(cluster.serving) < NODES_FOR_FAILOVER:
         return None
 
     pause = family("pause").make(cluster, {"target": "one", "nodes": [leader]})
@@ -35,7 +35,7 @@ async def measure_failover(cluster: Cluster, guess: LeaderGuess | None = None) -
         await pause.inject()
         start_s = loop.time()
         async with asyncio.timeout(failover_timeout_s(cluster.info)):
-            await until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
+            await until_one_leads(cluster, [name for name in cluster.serving if name != leader], guess)
         return loop.time() - start_s
     except TimeoutError:
         return math.inf

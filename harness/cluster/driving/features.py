@@ -55,7 +55,7 @@ async def features_of(cluster: Cluster, config: RunConfig, workload: Workload) -
 
 async def _disconnect_frees(cluster: Cluster, config: RunConfig, facet: str, features: Features) -> bool:
     """Return whether a disconnect releases a lease on the first node that serves; False if no node serves."""
-    for node in cluster.names:
+    for node in cluster.serving:
         with suppress(OpError, OSError):  # perhaps only another node serves
             async with AsyncExitStack() as stack, asyncio.timeout(CONNECT_S):
                 holder = cluster.facet(facet, node, config.options)

@@ -435,6 +435,9 @@ class Pace:
 
     async def _await_restart(self, name: str) -> None:
         """If a node's server has restarted since the last look, wait until it serves, and record that it does."""
+        if name not in self._cluster.serving:
+            return
+
         node = self._cluster.nodes[name]
         with suppress(HarnessError):
             # A server may notice the loss of its database late, and exit only after the heal.

@@ -37,6 +37,9 @@ def supervisor_of(
         return None
 
     async def may_start(name: str) -> bool:
+        if name not in cluster.serving:
+            return False
+
         ends = await cluster.nodes[name].ends()
         # A start script that succeeded during the boot has left a daemon, which a second start would kill.
         has_left_daemon = bool(ends) and ends[-1].code == 0 and ends[-1].ago_ns > recorder.now_ns()

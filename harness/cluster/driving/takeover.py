@@ -178,7 +178,7 @@ async def measure(cluster: Cluster, guess: LeaderGuess | None, folder: Path, mis
                 start_s = loop.time()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(limit_s):
-                        await until_one_leads(cluster, [name for name in cluster.names if name != leader], guess)
+                        await until_one_leads(cluster, [name for name in cluster.serving if name != leader], guess)
                     lasted_s = max(POLL_S, round(loop.time() - start_s, 1))
                     # A part of the lease had passed when the fault began. The next fault may meet a whole one.
                     by_session = kind == "kill" and number > 0

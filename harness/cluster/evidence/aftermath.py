@@ -35,7 +35,7 @@ async def watch(cluster: Cluster, recorder: Recorder) -> None:
                 recorder.record(f"{GROWTH}:{node.name}", "ok", GROWTH, node.name, None, rates)
             await _supervise(cluster, node)
 
-    await asyncio.gather(*map(watch_node, cluster.nodes.values()))
+    await asyncio.gather(*(watch_node(cluster.nodes[name]) for name in cluster.serving))
 
 
 async def _growth(cluster: Cluster, node: Node) -> dict[str, int]:

@@ -89,7 +89,7 @@ async def require(
     tell: Callable[[str], None],
 ) -> None:
     """Probe each node that should serve, and record those that keep failing."""
-    quorum = max(2, len(cluster.names) // 2 + 1)
+    quorum = max(2, len(cluster.serving) // 2 + 1)
     if not routes.answering or len(routes.served) < quorum:  # a checker reports a dead cluster, or a lone server
         return
 
@@ -100,6 +100,7 @@ async def require(
         must_serve |= routes.served.keys() & routes.done_early.keys()
     await probe.find_failed_reads()
     must_serve |= routes.served.keys() & probe.failed_reads.keys()
+    must_serve &= {*cluster.serving}
     attempts = await _probe_all(probe, must_serve)
     for node, silence in (await refusing_nodes(cluster, routes, probe, attempts, patience_s, tell)).items():
         recorder.record(f"{READY}:{node}", "invoke", READY, node, None, None)
@@ -108,7 +109,7 @@ async def require(
         return
 
     # The other nodes show whether a failure counts against a node.
-    other_attempts = await _probe_all(probe, set(cluster.names) - must_serve)
+    other_attempts = await _probe_all(probe, set(cluster.serving) - must_serve)
     duties = _Duties(routes, probe, attempts | other_attempts, quorum)
 
     async def ask(node: str) -> str:

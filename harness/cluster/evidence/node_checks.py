@@ -135,7 +135,7 @@ async def compare_data(cluster: Cluster, recorder: Recorder, late: Collection[st
 async def _digests_of_all(cluster: Cluster, recorder: Recorder) -> dict[str, NodeDigest | None]:
     """Ask the nodes in turn. The first answer sets the revision for the others, so that the digests are comparable."""
     digests: dict[str, NodeDigest | None] = {}
-    for name in cluster.names:
+    for name in cluster.serving:
         revision = next((digest.at for digest in digests.values() if digest is not None), None)
         digests[name] = await _digest(cluster, name, revision, recorder)
     return digests

@@ -118,20 +118,20 @@ def is_virtual(config: RunConfig) -> bool:
 
 async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]) -> None:
     """Record which nodes serve now, before the first fault, and warn about those that do not."""
-    for name in cluster.names:
+    for name in cluster.serving:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
-    reasons = await asyncio.gather(*map(cluster.why_silent, cluster.names))
+    reasons = await asyncio.gather(*map(cluster.why_silent, cluster.serving))
 
     # A node that serves has the reason "".
     is_only_one_ready = len(reasons) > 1 and sorted(reasons) == ["", *[NOT_READY] * (len(reasons) - 1)]
     if is_only_one_ready and is_users(cluster.system):  # a user's `ready` may really ask "do you lead?"
         cluster.only_leader_is_ready = True
         warn(
-            f"only {cluster.names[reasons.index('')]} is ready, so it counts as the leader, and the others as followers"
+            f"only {cluster.serving[reasons.index('')]} is ready, so it counts as the leader, and the others as followers"
         )
-        reasons = await asyncio.gather(*map(cluster.why_silent, cluster.names))
+        reasons = await asyncio.gather(*map(cluster.why_silent, cluster.serving))
 
-    for name, why in zip(cluster.names, reasons, strict=True):
+    for name, why in zip(cluster.serving, reasons, strict=True):
         recorder.record(f"{READY}:{name}", "fail" if why else "ok", READY, name, None, None, error=why or None)
         if why:
             warn(f"{name} does not serve requests, although boot() has returned: {why}")
@@ -169,7 +169,7 @@ async def recover(
     Returns:
         The names of the nodes that do not serve.
     """
-    for name in cluster.names:
+    for name in cluster.serving:
         recorder.record(f"{READY}:{name}", "invoke", READY, name, None, None)
     if clocks and await _has_dead_server(cluster):
         clocks = {}  # a silent node may have waited for that server, which is only now started again
@@ -179,13 +179,14 @@ async def recover(
 
     # Dead nodes are recorded first, because they may be why the others do not serve.
     dead = [name for name, silence in silent.items() if silence.state == "dead"]
-    for name in [*dead, *(name for name in cluster.names if name not in dead)]:
+    for name in [*dead, *(name for name in cluster.serving if name not in dead)]:
         record(cluster, recorder, name, silent.get(name))
     return list(silent)
 
 
 async def _has_dead_server(cluster: Cluster) -> bool:
-    states = await asyncio.gather(*(_answer(node.state()) for node in cluster.nodes.values()), return_exceptions=True)
+    nodes = (cluster.nodes[name] for name in cluster.serving)
+    states = await asyncio.gather(*(_answer(node.state()) for node in nodes), return_exceptions=True)
     return "dead" in states
 
 
@@ -215,7 +216,7 @@ async def silent_nodes(
     describes the other arguments.
     """
     if asks is None:
-        asks = {name: partial(cluster.why_silent, name) for name in cluster.names}
+        asks = {name: partial(cluster.why_silent, name) for name in cluster.serving}
     watches = [
         _Watch(cluster, name, ask, clocks.get(name, NodeClock()), may_start=healed) for name, ask in asks.items()
     ]
@@ -349,7 +350,7 @@ class _Watch:
         membership = self._cluster.membership
         if membership is None:
             return True
-        others = [node for name, node in self._cluster.nodes.items() if name != self.name]
+        others = [self._cluster.nodes[name] for name in self._cluster.serving if name != self.name]
         answers = await asyncio.gather(*(_answer(membership.members(node)) for node in others), return_exceptions=True)
         member_lists = [names for names in answers if not isinstance(names, BaseException)]
         return not member_lists or any(self.name in names for names in member_lists)

@@ -9,7 +9,7 @@ import sys
 import traceback
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -20,19 +20,21 @@ from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.harness.cluster.experiment.channel import Channels
 from kingslayer.harness.cluster.experiment.conditions import Outcome, outcome_of
+from kingslayer.harness.cluster.experiment.failpoints import ArmedFault, Injection
 from kingslayer.harness.cluster.experiment.finishing import finish
 from kingslayer.harness.cluster.experiment.loops import Wait
+from kingslayer.harness.cluster.experiment.operator import Operator, TimedOut
 from kingslayer.harness.cluster.experiment.pending import Pending
-from kingslayer.harness.cluster.experiment.source import Done
+from kingslayer.harness.cluster.experiment.restoring import Restoring
+from kingslayer.harness.cluster.experiment.source import ARMED_MAX, Done
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.cluster.experiment.targets import (
-    Machines,
     Names,
     fault_params,
     partition_params,
     why_astray,
 )
-from kingslayer.harness.cluster.experiment.watching import Logs, leader_among
+from kingslayer.harness.cluster.experiment.watching import leader_among
 from kingslayer.harness.cluster.own_faults import add_to_test
 from kingslayer.harness.run.own_checks import first_lines
 from kingslayer.harness.run.runner import Run
@@ -40,9 +42,11 @@ from kingslayer.harness.run.signals.interrupt import Interrupted, unless
 from kingslayer.history.effects import GROW
 from kingslayer.history.history import UNPROVEN
 from kingslayer.history.op import ASSERT, TEST
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
 from kingslayer.nemesis.own.fault import NO_PROOF
+from kingslayer.nemesis.points import ANY_SITE, PointParams
 from kingslayer.units import SECOND_NS
 from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
@@ -60,12 +64,6 @@ WITHIN_S: Final = 30.0
 POLL_S: Final = 0.1
 LOAD_AFTER_S: Final = 1.5
 """How long the load runs after a block without load. The checkers need some of each operation for a verdict."""
-
-
-class TimedOut(AssertionError):
-    """A wait of a test has timed out. Like a failed `assert`, that is an anomaly of the run."""
-
-    __module__ = "kingslayer"  # pytest prints it before the message
 
 
 class RunEnded(Exception):
@@ -96,35 +94,27 @@ class ActiveFault:
         self._end(error)
 
 
-class Experiment(Generic[ClientT]):
+class Experiment(Operator, Generic[ClientT]):
     """A running cluster under a light load. Whatever a test does to it is recorded, and judged at the end.
 
     A fault begins when its method is called. It ends with its `with` block, with its `heal()`, or with the experiment.
-
-    Attributes:
-        nodes: the names of the nodes: n1, n2, …
+    An operator's step, such as `down`, lasts.
     """
 
     def __init__(
         self, run: Run, subject: ExperimentSubject, wait: Wait, is_failure: Callable[[BaseException], bool]
     ) -> None:
-        cluster = subject.cluster
-        self.nodes = [*cluster.names]
+        super().__init__(run, subject)
         self._run = run
-        self._subject = subject
-        self._source = subject.source
-        self._cluster = cluster
         self._in_loop = wait
         self._is_failure = is_failure
-        self._machines = Machines(cluster.names, cluster.topology.stores)
         self._random = Random(f"experiment-{subject.config.seed}")  # noqa: S311 - reproducible, not secret
         self._channels = Channels(run, subject, self._wait)
         self._memory = subject.new_memory()
-        self._logs = Logs(cluster)
-        self._removal: list[str] = []
-        self._removal_number = -1
         self._pending: list[Pending] = []
         self._overdue: list[int] = []
+        self._armed: dict[int, Injection] = {}
+        self._restoring = Restoring(subject, run.recorder)
         self._is_over = False
 
     def __repr__(self) -> str:
@@ -189,38 +179,56 @@ class Experiment(Generic[ClientT]):
             kind = kind.name
         elif not isinstance(kind, str):
             raise UsageError(f"{kind!r} is not a fault", "give a name, or decorate the function with @kingslayer.fault")
-        return self._inject(
-            kind, fault_params(kind, self._machines.named(*nodes), params, self._machines, self._random)
-        )
+        if kind == OPERATE:
+            raise UsageError(f"a test has a method for each step of {kind}", "use down, up, remove, add or move")
+        hit = self._machines.named(*nodes)
+        return self._inject(kind, fault_params(kind, hit, params, self._machines, self._random, self._cluster.serving))
+
+    def arm(self, kind: str, /, *nodes: Names, within_s: float = WITHIN_S, **params: Any) -> ArmedFault:
+        """Like `fault` for `crash-point` and `function-point`, but return as soon as the failpoint is armed."""
+        __tracebackhide__ = True
+        if not issubclass(family(kind).params, PointParams):
+            raise UsageError(f"the fault {kind} has no failpoint", "arm crash-point or function-point, or use `fault`")
+        if sum(not injection.done.done() for injection in self._armed.values()) >= ARMED_MAX:
+            raise UsageError(f"{ARMED_MAX} faults are armed already", "`wait` for one of them first")
+
+        # A fault that chooses its own site arms one after the other, so the test's request could slip past.
+        given = {"site": ANY_SITE, "within_s": within_s} | params
+        hit = self._machines.named(*self._some(nodes))
+        all_params = fault_params(kind, hit, given, self._machines, self._random, self._cluster.serving)
+        self._check(kind, all_params)
+        number = self._source.next_number()
+        injection = self._wait(self._once_armed(number, kind, all_params))
+
+        def wait() -> ActiveFault:
+            __tracebackhide__ = True
+            self._armed.pop(number, None)
+            return self._struck(number, kind, all_params, self._wait(injection.result()))
+
+        if injection.fault is None:
+            wait()  # it may have failed
+        else:
+            self._armed[number] = injection
+        return ArmedFault(wait, partial(self._leave, number))
 
     def heal(self) -> None:
-        """Heal all active faults, the latest first."""
+        """Heal all active faults, the latest first. Then add the removed nodes, unless they are down on purpose."""
         __tracebackhide__ = True
-        for number in self._source.active:
-            self._heal(number)
+        self._heal_faults()
+        self._add_removed()
 
-    # Steps
-
-    def remove(self, *nodes: Names, runs_on: bool = False) -> ActiveFault:
-        """Remove members, one after the other. Their servers are stopped, unless `runs_on`. The heal adds them."""
+    @contextmanager
+    def restoring(self) -> Iterator[None]:
+        """Say that the steps in the `with` block take the data back to a backup. Before and after it, all is judged."""
         __tracebackhide__ = True
-        if self._removal and self._removal_number in self._source.active:
-            raise UsageError("members are still away", "add them first, or remove all in one call")
-        self._removal_number = self._source.next_number()
-        removal = self.fault("membership", *self._some(nodes), **({"runs_on": True} if runs_on else {}))
-        self._removal = self._machines.named(*nodes)
-        return removal
-
-    def add(self, *nodes: Names) -> None:
-        """Add the removed nodes as new members with empty disks, and wait until all members list them."""
-        __tracebackhide__ = True
-        named = self._machines.named(*nodes)
-        away = self._removal if self._removal_number in self._source.active else []
-        if not away:
-            raise UsageError("all nodes are members", "every node is one at the start, so call `remove` first")
-        if {*named} != {*away}:
-            raise UsageError("the nodes that have left together come back together", f"add {' and '.join(away)}")
-        self._heal(self._removal_number)
+        self._wait(self._restoring.begin())
+        try:
+            yield
+        except BaseException as error:
+            if not self._run.stop.is_set():
+                self._in_loop(self._restoring.fail(error))
+            raise
+        self._wait(self._restoring.finish())
 
     def rounds(self, count: int) -> Iterator[int]:
         """Yield 1 to `count`, to repeat some steps for a race. Between two rounds, heal and `wait_for_recovery`."""
@@ -240,8 +248,8 @@ class Experiment(Generic[ClientT]):
             timeout_s: after this time, the outcome of a request is unknown. By default it is `op_timeout`.
         """
         __tracebackhide__ = True
-        if node not in self.nodes:
-            raise UsageError(f"there is no node {node!r}", f"choose from {', '.join(self.nodes)}")
+        if node not in self._cluster.names:
+            raise UsageError(f"there is no node {node!r}", f"choose from {', '.join(self._cluster.names)}")
         requests = requests_of(self._subject.workload)
         timeout_s = timeout_s or self._subject.config.op_timeout_s
         channel = self._wait(self._channels.open(node, through, timeout_s))
@@ -263,9 +271,9 @@ class Experiment(Generic[ClientT]):
         return machines[node].ip
 
     def others(self, *nodes: Names) -> list[str]:
-        """Return all nodes but these."""
+        """Return the members that should run, without these."""
         named = self._machines.named(*nodes)
-        return [name for name in self.nodes if name not in named]
+        return [name for name in self._cluster.serving if name not in named]
 
     # Waits
 
@@ -289,7 +297,7 @@ class Experiment(Generic[ClientT]):
             compiled = re.compile(pattern)
         except re.error as error:
             raise UsageError(f"{pattern!r} is not a valid regular expression: {error}") from None
-        names = self._machines.named(*nodes) or self.nodes
+        names = self._machines.named(*nodes) or self._cluster.names
         what = f"a line with {pattern!r} in the log of {' or '.join(names)}"
         return self._poll(lambda: self._wait(self._logs.search(compiled, names)), what, within_s)
 
@@ -349,10 +357,16 @@ class Experiment(Generic[ClientT]):
         """Record a failed assertion at this moment."""
         self._in_loop(self._record_assertion(failure))
 
+    def _call_off_failpoints(self) -> None:
+        """Wait no longer for the armed faults, because the test will not send their requests."""
+        for injection in self._armed.values():
+            injection.call_off()
+
     def _end(self) -> None:
         """Heal all faults, and let the run go on to its final operations."""
         try:
-            self.heal()
+            self._heal_faults()
+            self._end_steps()
             for pending in self._pending:
                 pending.answer()
             if self._source.families:
@@ -378,7 +392,7 @@ class Experiment(Generic[ClientT]):
 
     def _last_client(self) -> Requests:
         node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
-        return cast(Requests, self.client(node or self.nodes[0]))
+        return cast(Requests, self.client(node or (self._cluster.serving or self.nodes)[0]))
 
     def _wait(self, work: Coroutine[Any, Any, T]) -> T:
         __tracebackhide__ = True
@@ -423,22 +437,26 @@ class Experiment(Generic[ClientT]):
         __tracebackhide__ = True
         self._check(kind, params)
         number = self._source.next_number()
-        done = self._wait(self._injected(kind, params))
+        return self._struck(number, kind, params, self._wait(self._injected(kind, params)))
+
+    def _struck(self, number: int, kind: str, params: Mapping[str, Any], done: Done) -> ActiveFault:
+        """Return the fault whose injection has ended. Raise FaultError unless it did what the test has asked for."""
+        __tracebackhide__ = True
         _require_ok(
             done, f"the fault {kind} was not injected" if done.outcome == "fail" else f"the fault {kind} failed"
         )
         if why := why_astray(params, done.result):
             raise FaultError(f"the fault {kind} {why}", "the test's next steps would not mean what they say")
         if (why := done.result.get(UNPROVEN)) and why != NO_PROOF:
-            warnings.warn(f"the fault {kind} may have done nothing: {why}", stacklevel=3)
+            warnings.warn(f"the fault {kind} may have done nothing: {why}", stacklevel=4)
         return ActiveFault(done.result["evidence"], partial(self._leave, number))
 
     def _check(self, kind: str, params: Mapping[str, Any]) -> None:
         """Raise UsageError for a fault that cannot work here, before the history has a trace of it."""
         cluster = self._cluster
         fault_family = family(kind)
-        check_machines(cluster.system, params, self.nodes)
-        fault_family.check(params, self.nodes)
+        check_machines(cluster.system, params, cluster.names)
+        fault_family.check(params, cluster.names)
         if kind not in self._subject.possible_families and not fault_family.is_own:
             why = fault_family.why_impossible(cluster.backend, cluster.system) or _why_unequipped(kind)
             what = (
@@ -451,16 +469,33 @@ class Experiment(Generic[ClientT]):
     async def _injected(self, kind: str, params: Mapping[str, Any]) -> Done:
         fault_family = family(kind)
         if fault_family.check_servers:
-            await fault_family.check_servers(self._cluster, [fault_family.check(params, self.nodes)])
+            await fault_family.check_servers(self._cluster, [fault_family.check(params, self._cluster.names)])
         if fault_family.needs_relays:
             await self._subject.use_relays()
         await self._logs.mark()
         return await self._source.inject(kind, params)
 
+    async def _once_armed(self, number: int, kind: str, params: Mapping[str, Any]) -> Injection:
+        nemesis = self._subject.faults
+        assert nemesis is not None
+        done = asyncio.create_task(self._injected(kind, params))
+        self._subject.at_end.callback(done.cancel)
+        return await Injection.once_armed(done, nemesis, number)
+
+    def _heal_faults(self) -> None:
+        __tracebackhide__ = True
+        # An armed fault that has waited in vain is active no more, but the test must hear of it.
+        for number in sorted({*self._source.active, *self._armed}, reverse=True):
+            self._heal(number)
+
     def _heal(self, number: int) -> None:
         __tracebackhide__ = True
         if number in self._overdue:
             self._overdue.remove(number)
+        if injection := self._armed.pop(number, None):
+            done = self._wait(injection.result())
+            if not injection.is_called_off:
+                _require_ok(done, f"the armed fault {number} did not strike")
         if number in self._source.active:
             _require_ok(self._wait(self._healed(number)), f"fault {number} was not healed")
 
@@ -481,6 +516,9 @@ class Experiment(Generic[ClientT]):
     def _leave(self, number: int, error: BaseException | None) -> None:
         """Heal a fault whose block has ended, perhaps with an exception."""
         __tracebackhide__ = True
+        if error is not None and number in self._armed:
+            self._armed[number].call_off()
+
         if error is None:
             self._heal(number)
         elif self._is_failure(error):

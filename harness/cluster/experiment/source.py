@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -18,6 +18,7 @@ from kingslayer.harness.cluster.fault_source import Setting
 from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.worker import Drive
 from kingslayer.history.op import HEAL, INJECT, Call, EventType
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import family
 from kingslayer.nemesis.schedule.follow import Gates
 from kingslayer.options.config import Schedule, Step
@@ -27,6 +28,8 @@ IDLE_NS: Final = SECOND_NS
 """The worker of the nemesis is woken for each call. This only keeps it from counting as deadlocked."""
 LEAST_S: Final = 0.001
 """A schedule needs each fault to end after it begins."""
+ARMED_MAX: Final = 5
+"""How many faults may wait at their failpoints at once. Each occupies a worker of the nemesis."""
 
 
 @dataclass(frozen=True)
@@ -39,14 +42,14 @@ class Done:
 
 
 class FaultsOfTest(Generator, Source):
-    """Passes a test's faults on to the nemesis, one call at a time, and writes them down as a schedule.
+    """Passes a test's faults and steps on to the nemesis, and writes them down as a schedule.
 
     Attributes:
         has_begun: the clients have stored data, so the test may start.
         drive, pace: set from then on.
     """
 
-    workers = 1
+    workers = 2 + ARMED_MAX  # a fault may strike while an operator's step is under way, and while others are armed
     drive: Drive
     pace: Pace
 
@@ -105,34 +108,59 @@ class FaultsOfTest(Generator, Source):
     async def inject(self, kind: str, params: Mapping[str, Any]) -> Done:
         """Inject and verify a fault. Unless it certainly did not happen, it is active afterwards."""
         number = self.next_number()
-        start_s = self._elapsed_s()
-        self._steps[number] = Step(
-            fault=number, kind=kind, start_s=start_s, stop_s=start_s + LEAST_S, params={**params}
-        )
-        if kind not in self.families:
-            self.families.append(kind)
-
         self._active.append(number)
-        # The history gets all effects that the fault may have, in case the injection fails half-way.
-        done = await self._perform(
-            Call(INJECT, number, {"kind": kind, **params, "effects": [*map(str, family(kind).effects)]})
-        )
+        done = await self._perform(self._injection(kind, params))
         if done.outcome == "fail":
             self._active.remove(number)
         return done
 
+    def operate(self, params: Mapping[str, Any]) -> asyncio.Future[Done]:
+        """Begin an operator's step, which needs no heal. Faults may be injected until it is done."""
+        number = self.next_number()
+        injection = self._injection(OPERATE, params)
+
+        async def perform() -> Done:
+            done = await self._perform(injection)
+            if done.outcome != "fail":
+                await self._perform(self._heal_call(number))
+            return done
+
+        return asyncio.create_task(perform())
+
+    def holding_only(self, nodes: Set[str]) -> list[int]:
+        """Return the active kills and pauses that have hit no other nodes than these."""
+        steps = (self._steps[number] for number in self.active)
+        holding = (step for step in steps if step.kind in ("kill", "pause") and "nodes" in step.params)
+        return [step.fault for step in holding if {*step.params["nodes"]} <= nodes]
+
     async def heal(self, number: int) -> Done:
         """Heal an active fault, and verify that."""
-        step = self._steps[number]
-        self._steps[number] = replace(step, stop_s=max(step.stop_s, self._elapsed_s()))
         self._active.remove(number)
-        return await self._perform(Call(HEAL, number, {"kind": step.kind}))
+        return await self._perform(self._heal_call(number))
 
     def end(self) -> None:
         """Let the clients stop."""
         self._elapsed_s()
         self._has_ended.set()
         self.drive.wake()
+
+    def _injection(self, kind: str, params: Mapping[str, Any]) -> Call:
+        """Add the next fault to the schedule, and return the call that injects it."""
+        number = self.next_number()
+        start_s = self._elapsed_s()
+        self._steps[number] = Step(
+            fault=number, kind=kind, start_s=start_s, stop_s=start_s + LEAST_S, params={**params}
+        )
+        if kind not in self.families:
+            self.families.append(kind)
+        # The history gets all effects that the fault may have, in case the injection fails half-way.
+        return Call(INJECT, number, {"kind": kind, **params, "effects": [*map(str, family(kind).effects)]})
+
+    def _heal_call(self, number: int) -> Call:
+        """Note the end of a fault in the schedule, and return the call that heals it."""
+        step = self._steps[number]
+        self._steps[number] = replace(step, stop_s=max(step.stop_s, self._elapsed_s()))
+        return Call(HEAL, number, {"kind": step.kind})
 
     async def _perform(self, call: Call) -> Done:
         done: asyncio.Future[Done] = asyncio.get_running_loop().create_future()

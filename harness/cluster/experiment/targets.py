@@ -59,16 +59,21 @@ class Machines:
 
 
 def fault_params(
-    kind: str, hit: Sequence[str], given: Mapping[str, Any], machines: Machines, random: Random
+    kind: str, hit: Sequence[str], given: Mapping[str, Any], machines: Machines, random: Random, serving: Sequence[str]
 ) -> dict[str, Any]:
     """Return the parameters of a fault on some machines. Those that the test leaves open are drawn, as in a schedule.
+
+    Args:
+        serving: the members that should run, among which targets are drawn.
 
     Raises:
         UsageError: the fault cannot hit these machines.
     """
     fields = family(kind).params.__struct_fields__
+    # A partition also has places for the machines that are down, since they may come up meanwhile.
+    candidates = machines.nodes if kind == "partition" else serving or machines.nodes
     if not hit:
-        return _sharing(kind, completed_params(kind, dict(given), machines.nodes, random))
+        return _sharing(kind, completed_params(kind, dict(given), candidates, random))
 
     if kind == "partition" and "shape" not in given:
         return partition_params(hit, (), (), machines) | dict(given)
@@ -79,15 +84,23 @@ def fault_params(
             )
         return {GROUP: store.name, MEMBERS: [*hit], **given}
 
-    if "order" in fields:
-        aimed = {"shape": "one", "order": [*hit, *(name for name in machines.nodes if name not in hit)]}
+    aimed: dict[str, Any]
+    if kind == "upgrade":  # with a longer order, it would go on to a node that still has the old version
+        if len(hit) > 1:
+            raise UsageError("the fault upgrade hits one node", "call it once for each node")
+        aimed = {"order": [*hit]}
+    elif "order" in fields:
+        aimed = {"order": [*hit, *(name for name in candidates if name not in hit)]}
+        if "shape" in fields:
+            aimed["shape"] = "one"
     elif "nodes" in fields:
-        aimed = {"target": _target(len(hit), len(machines.nodes)), "nodes": [*hit]}
+        aimed = {"target": _target(len(hit), len(candidates)), "nodes": [*hit]}
     else:
         raise UsageError(f"the fault {kind} takes no nodes", "leave them out")
 
-    drawn = {} if given else family(kind).plan(random, machines.nodes)
-    drawn.pop("otherwise", None)
+    drawn = {} if given else family(kind).plan(random, candidates)
+    for name in ("otherwise", *family(kind).only_on_request):
+        drawn.pop(name, None)
     return _sharing(kind, drawn | aimed | dict(given))
 
 

@@ -31,7 +31,7 @@ async def leader_among(cluster: Cluster, excluded: Collection[str], store: Store
 
 
 async def _by_status(cluster: Cluster, excluded: Collection[str]) -> tuple[str | None, str]:
-    names = [name for name in cluster.names if name not in excluded]
+    names = [name for name in cluster.serving if name not in excluded]
     answers = await asyncio.gather(*map(cluster.status, names), return_exceptions=True)
 
     terms = {}

@@ -21,6 +21,7 @@ import msgspec
 
 from kingslayer.api.protocols import Node, Unavailable
 from kingslayer.clusters.backends.agent_connection import AgentConnection
+from kingslayer.clusters.backends.client_names import ClientNames
 from kingslayer.clusters.backends.docker import FOLDER
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.programs import LocalProgram
@@ -67,6 +68,7 @@ class SiblingBackend(RemoteBackend):
             await agent.call("name_container", name=name, hosts=dict(addresses))
             return await RemoteNode(name, addresses[name], f"{FOLDER}/node", agent).setup([*addresses.values()], parts)
 
+        self.client_names = ClientNames(addresses, Path(node.PIPES, "etc"))
         self.harness = HarnessEndpoint(node.own_address())
         return list[Node](await self.start_nodes(map(start, names)))
 
@@ -113,7 +115,7 @@ def main() -> None:
 
     job = msgspec.json.decode(orders.readline(), type=SandboxJob)
     node.link(path for path in job.server_files if not os.path.lexists(path))
-    _make_pipes((*job.config.node_names(), *job.services))
+    _make_pipes((*job.config.machine_names(), *job.services))
     os.write(output.fileno(), b"ready\n")
     from kingslayer.harness.cluster.sandboxed.inside import serve  # it loads while the nodes start
 

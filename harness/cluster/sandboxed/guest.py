@@ -75,7 +75,7 @@ def main() -> None:
     # A child does the run, so that this process can freeze it along with the nodes.
     child = os.fork()
     if child == 0:
-        inside.serve(job, GuestBackend(machine, job.config.nodes), send, wants_evidence)
+        inside.serve(job, GuestBackend(machine, len(job.config.machine_names())), send, wants_evidence)
         os._exit(0)
     run = Path(tempfile.gettempdir(), "kingslayer-store", "latest")
     is_frozen = _watch(child, run)

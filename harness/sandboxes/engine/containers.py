@@ -84,7 +84,7 @@ class JobContainers:
         options = [f"--volumes-from={self._name}-harness:ro", f"--volume={docker.FOLDER}"]
         options += docker.rights([*map(Path, paths)], self._job.parts)
         nodes = {}
-        for name in (*self._job.config.node_names(), *self._job.services):
+        for name in (*self._job.config.machine_names(), *self._job.services):
             command = [images.node_tag(), "python3", "-ISc", source, name, *paths]
             nodes[name] = await self._attach(["run", *self._options(name), *options, *command])
 

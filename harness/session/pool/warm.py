@@ -64,7 +64,7 @@ def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -
     if is_simulated(config):
         return None
     find_faults(config.system)
-    return config.nodes, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())
+    return config.nodes + config.spare, parts_for(families_of(plan_run(config)), lacks=()).union(usual_parts or ())
 
 
 class Warm:

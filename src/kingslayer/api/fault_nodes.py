@@ -24,14 +24,16 @@ class AsyncFaultNode:
     def __init__(self, cluster: Cluster, name: str, timeout_s: float) -> None:
         self.cluster = cluster
         self.name = name
-        self.ip = cluster.nodes[name].ip
-        self.folder = cluster.nodes[name].folder
+        self._node = {**cluster.nodes, **cluster.services}[name]
+        self.ip = self._node.ip
+        self.folder = self._node.folder
         self._timeout_s = timeout_s
 
     @property
     def others(self) -> list[AsyncFaultNode]:
         """The other nodes of the cluster."""
-        return [AsyncFaultNode(self.cluster, name, self._timeout_s) for name in self.cluster.nodes if name != self.name]
+        members = self.cluster.roster.members
+        return [AsyncFaultNode(self.cluster, name, self._timeout_s) for name in members if name != self.name]
 
     async def leader(self) -> AsyncFaultNode:
         """Return the node that leads. If there is none, raise Definite, after which the step is tried again."""
@@ -57,7 +59,7 @@ class AsyncFaultNode:
         if self.cluster.is_simulated:
             raise UsageError("a simulated node runs no commands", "use a real backend, or change files in node.folder")
         argv = ["sh", "-c", command] if isinstance(command, str) else command
-        return await self.cluster.nodes[self.name].run(argv, timeout_s=self._timeout_s)
+        return await self._node.run(argv, timeout_s=self._timeout_s)
 
 
 class FaultNode:

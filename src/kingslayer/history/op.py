@@ -47,6 +47,9 @@ FINAL = "final"
 final operations. `ok` ends the phase, and has `cut_off` if its time ran out.
 """
 
+ROSTER = "roster"
+"""Event of `run`: what the cluster should be from now on, with `is_up` and `is_member` for each of its `nodes`."""
+
 GUESS = "guessed-leader"
 """Event of `run`: `node` [seems to be a new leader](scenarios.md#how-the-leader-is-found).
 
@@ -244,6 +247,7 @@ FINAL_READ = "final-read"
 
 OF_CLIENTS = (*GIVES, *ANSWERS, "cas", "txn", "acquire", "release")
 _OF_RUN = {WORKERS, WAIT, FINAL, END, COMPARED, GUESS, TURN, WATCHED, SERVES, NEVER_HIT, DOUBT, SCRIPT, TTL_LIMIT}
+_OF_TEST = {ASSERT, STEP}
 _OF_NODES = {STATUS, DIGEST, CONDITION, READY, ENDED, GONE, GROWTH, STALL, LOG, EXCEPTION, MISTAKE, CANARY, SEARCHED}
 _OF_NODES |= {APPLIED, CATCH_UP, ELECTED, INSTALLED, STRUCK, WORK, RESTARTED}
 
@@ -259,7 +263,7 @@ def is_no_client(process: str, f: str) -> bool:
     kind = process.removeprefix(":").partition(":")[0]
     if kind == NEMESIS:
         return f not in OF_CLIENTS
-    return (kind == RUN and f in _OF_RUN) or (kind in _OF_NODES and f == kind) or (kind, f) == (TEST, ASSERT)
+    return (kind == RUN and f in _OF_RUN) or (kind in _OF_NODES and f == kind) or (kind == TEST and f in _OF_TEST)
 
 
 _PLAIN = {int, str, type(None)}

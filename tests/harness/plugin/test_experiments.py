@@ -211,7 +211,7 @@ def test_rounds_repeat_steps_and_members_come_and_go(pytester):
                 assert run.eventually(lambda: run.client("n3").read("x")).value == 3
         """,
     )
-    assert [fault.kind for fault in played.run.summary().faults] == ["kill", "kill", "kill", "membership"]
+    assert [fault.kind for fault in played.run.summary().faults] == ["kill", "kill", "kill", "operate", "operate"]
 
 
 @pytest.mark.parametrize(
@@ -298,17 +298,15 @@ def test_several_members_leave_and_come_back_around_a_kill(pytester):
         def test_it(simulated):
             with simulated("register", nodes=5) as run:
                 run.remove("n5", "n4")
-                with pytest.raises(UsageError, match="still away"):
-                    run.remove("n3")
                 with run.kill("n1"):
                     run.leader(but="n1")
                 run.add("n4", "n5")
         """,
     )
-    assert played.run.history().faults[0].params["removed"] == ["n5", "n4"]
+    assert played.run.history().faults[0].params["evidence"]["members"] == ["n1", "n2", "n3"]
 
 
-@pytest.mark.parametrize("steps", ["run.remove('n1', 'n2')", "run.remove('n3'); run.kill('n2', 'n3')"])
+@pytest.mark.parametrize("steps", ["run.fault('membership', 'n1', 'n2')", "run.remove('n3'); run.kill('n2', 'n3')"])
 def test_a_fault_that_hits_other_nodes_than_the_test_has_named_is_an_error(pytester, steps):
     played = Played(pytester, f"def test_it(simulated):\n    with simulated() as run:\n        {steps}")
     played.result.assert_outcomes(failed=1)
@@ -391,7 +389,7 @@ def test_an_own_client_may_store_its_keys_elsewhere(pytester):
         ("run.kill()", "at least one node"),
         ("run.fault('meteor', 'n1')", "meteor"),
         ("run.partition(links=[('n1', 'n1')])", "different machines"),
-        ("run.add('n1')", "remove"),
+        ("run.fault('operate', 'n1')", "remove"),
         ("run.client('db')", "db"),
         ("run.add('n4')", "n4"),
         ("assert run.start(run.client('n1').write, 'x', 1)", "neither true nor false"),
@@ -680,3 +678,49 @@ def test_a_plugin_that_repeats_failed_tests_takes_no_anomaly_back(pytester):
             raise __import__("kingslayer").AnomalyFound("stale read")
     """
     assert Played(pytester, text).result.ret == pytest.ExitCode.TESTS_FAILED
+
+
+# Restores
+
+RESTORED = """
+class Store(dict):
+    async def write(self, key, value):
+        self[key] = value
+    async def read(self, key):
+        return self.get(key)
+
+def test_it(simulated):
+    with simulated("register") as run:
+        store = Store()
+        client = run.client("n1", through=store)
+        assert client.write("x", 1) and client.write("x", 2)
+        with %s:
+            store["x"] = 1
+        assert client.read("x").value == 1
+"""
+
+
+@pytest.mark.parametrize(("block", "kinds"), [("run.restoring()", []), ("run.pause('n3')", ["stale read"])])
+def test_data_may_go_back_only_where_the_test_says_so_also_in_a_later_check(pytester, block, kinds):
+    played = Played(pytester, RESTORED % block)
+    assert played.kinds() == kinds
+    assert played.run.summary().verdict == check_run(played.run.path, print)[0].verdict != "unknown"
+
+
+@pytest.mark.parametrize(
+    ("workload", "call", "named"),
+    [
+        ("lock", "with run.restoring(): pass", "register"),
+        ("register", "run.arm('kill', 'n1')", "crash-point"),
+        ("register", "run.arm('crash-point', 'n1', action='kill')", "simulated"),
+    ],
+)
+def test_a_restore_or_a_failpoint_that_cannot_work_is_refused(pytester, workload, call, named):
+    passes(
+        pytester,
+        f"""
+        def test_it(simulated):
+            with simulated({workload!r}) as run, pytest.raises(UsageError, match={named!r}):
+                {call}
+        """,
+    )

@@ -47,6 +47,7 @@ class DigestPoller:
         self._slowdown = slowdown
         self._latencies_s: list[float] = []
         self._differences = 0
+        self._era = 0
 
     async def run(self) -> None:
         """Compare the nodes' checksums periodically until cancelled."""
@@ -59,10 +60,17 @@ class DigestPoller:
             affordable_pause_s = cost_s / COST_SHARE / self._slowdown()
             await asyncio.sleep(min(PERIOD_MAX_S, max(PERIOD_S, affordable_pause_s)))
             try:
-                if self._differences < DIFFERENCES_MAX:
+                serving = self._cluster.serving
+                can_compare = first in serving and len(serving) > 1
+                if can_compare and self._differences < DIFFERENCES_MAX:
                     await self._compare(first)
             finally:
                 self._cluster.traffic.stops.discard(DIGEST)  # resume the clients, if the comparison has stopped them
+
+    def forget(self) -> None:
+        """Drop a comparison that is under way, and count differences anew. They may come from a restore."""
+        self._era += 1
+        self._differences = 0
 
     async def ask(self, names: Iterable[str], at: Any = None) -> Digests:
         """Fetch the data checksums of the named nodes, leaving out those that do not answer in time."""
@@ -81,7 +89,7 @@ class DigestPoller:
 
     async def _compare(self, first: str) -> None:
         """Compare all nodes at the latest index of `first`, or of one other node if `first` does not answer."""
-        others = [name for name in self._cluster.names if name != first]
+        others = [name for name in self._cluster.serving if name != first]
         digests = await self.ask([first])
         if not digests:
             digests = await self.ask([others.pop()])
@@ -121,11 +129,12 @@ class DigestPoller:
         """Stop the clients, and record a difference if nodes that disagree keep repeating their checksums."""
         self._cluster.traffic.stops.add(DIGEST)
         index = next(iter(at_same_index.values())).at
+        era = self._era
         for _ in range(CONFIRMATIONS):
             await asyncio.sleep(CONFIRM_S * self._slowdown())
             repeated = await self.ask(at_same_index, index)
             at_same_index = {name: digest for name, digest in repeated.items() if digest == at_same_index[name]}
-            if len({digest.digest for digest in at_same_index.values()}) < 2:
+            if era != self._era or len({digest.digest for digest in at_same_index.values()}) < 2:
                 return
         self._differences += 1
         self._evidence.differ(ASKED, at_same_index)

@@ -117,7 +117,7 @@ class ReplicaWatch:
 
             # The harness can make an extra write only as a canary or as a hold.
             nudge = self._nudge if self._canary or kept_script_of(self._workload) else None
-            names = tuple(self._cluster.names)
+            names = tuple(self._cluster.serving)
             wait = CatchUpWait(names, self._run.recorder, self._logs, self._indexes, nudge, self._is_disturbed, bound_s)
             behind = await wait.run()
             self.has_found = any(lag.is_stuck for lag in behind)
@@ -128,6 +128,13 @@ class ReplicaWatch:
         """Wait again for the replicas that `catch_up` left behind, now that clients have made the final change."""
         if self._unfinished:
             await self._unfinished.run(was_written=True)
+
+    async def begin_anew(self) -> None:
+        """Process the log lines so far, and compare nothing later with what came before. A restore begins or ends."""
+        if self._reads_logs():
+            await self._logs.read()
+        self._logs.forget()
+        self._poller.forget()
 
     async def close(self) -> None:
         """Process the remaining log lines, and record how many checksums matched between the replicas."""
@@ -175,7 +182,7 @@ class ReplicaWatch:
 
     async def _status_indexes(self) -> dict[str, int]:
         """Return the revision in each node's status. Nodes that fail or report none are left out."""
-        names = self._cluster.names
+        names = self._cluster.serving
         answers = zip(
             names, await asyncio.gather(*map(self._cluster.status, names), return_exceptions=True), strict=True
         )
@@ -194,7 +201,7 @@ class ReplicaWatch:
             return await self._status_indexes()
         if not self._cluster.has_digest or self._cluster.info.sparse_digests:
             return {}
-        digests = await self._poller.ask(self._cluster.names)
+        digests = await self._poller.ask(self._cluster.serving)
         indexes = {name: index_in(digest.at) for name, digest in digests.items()}
         return {name: index for name, index in indexes.items() if index is not None}
 
@@ -205,7 +212,7 @@ class ReplicaWatch:
         number = next(self._numbers)
         leader = await cluster.leader() if cluster.has_status else None
         # If no leader is known, each attempt tries the next node.
-        node = leader or cluster.names[number % len(cluster.names)]
+        node = leader or cluster.serving[number % len(cluster.serving)]
         key = f"nudge{number}"
         try:
             if canary := self._canary:
