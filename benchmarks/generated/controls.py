@@ -5,7 +5,7 @@
 plays each control with the seeds 1 to SEEDS, and exits with 1 if a run breaks that law. Words choose controls by a part
 of their names, such as `simulated`, `large_restarts` or `task-claim`.
 
-Each run is the one that the short suite plans for the situation's scenario. No control knows the keys of a workload.
+Each run is the one that the suite plans for the situation's scenario. No control knows the keys of a workload.
 """
 
 import multiprocessing
@@ -25,7 +25,7 @@ from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.session.suite.catalog import Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.plan import SuiteOptions, plan_suite
-from kingslayer.promises import situations, store_situations
+from kingslayer.promises import member_situations, situations, store_situations
 from kingslayer.promises.situation import Situation
 from tests.source import ROOT
 from tests.support.generated import replicated
@@ -91,10 +91,13 @@ CONTROLS = (
     raft(situations.large_restarts, Register, FORWARDING, "reads-one-buffer"),
     raft(situations.interrupted_changes, Register, FORWARDING, "skips-leaving-members", REAL),
     raft(situations.removed_nodes_running, Register, FORWARDING, "removed-node-reads", REAL),
+    raft(member_situations.failovers_after_replacement, Register, FORWARDING, "skips-new-members", REAL),
+    raft(member_situations.former_majorities_cut_off, Register, FORWARDING, "majority-of-first-start", REAL),
     raft(situations.recovered_disks, Register, FORWARDING, "ignores-write-errors", REAL),
     Control(
         situations.crashes_in_writes, str(replicated.FOLDER / "single.toml"), "rewrites-in-place", "register", REAL, 1
     ),
+    Control(situations.returned_pods, str(replicated.FOLDER / "by_name.toml"), "resolves-once", "register", REAL, 3),
     over_store(store_situations.refused_renewals, "scheduler", "never-steps-down"),
     over_store(store_situations.hung_renewals, "scheduler", "never-steps-down"),
     over_store(store_situations.cut_off_leader_asked, "scheduler", "never-steps-down"),
@@ -133,7 +136,7 @@ def planned(control, seed):
     suite = SuiteOptions(RunDefaults(config), has_own_state=not testbed.topology.is_stateless)
     plan = plan_suite(Catalog(testbed, config), suite)
     (test,) = (
-        test for test in plan.short if (test.scenario, test.workload) == (control.situation.scenario, control.workload)
+        test for test in plan.tests if (test.scenario, test.workload) == (control.situation.scenario, control.workload)
     )
     return plan.run_of(test).config
 

@@ -144,12 +144,15 @@ def in_turn_s(config: RunConfig) -> float:
 
 
 def suited(config: RunConfig) -> RunConfig:
-    """Add the system's `small` options, such as a low snapshot threshold, if the run's scenario needs them.
+    """Add the system's `small` options, such as a low snapshot threshold, and the spares that a scenario needs.
 
     Options that the user has set take precedence. A stored schedule comes with the options that its bug needs.
     """
     scenario = scenario_in(config.nemesis)
-    return with_small(config) if scenario and scenario.facts.small and not config.schedule else config
+    if scenario is None or config.schedule:
+        return config
+    config = replace(config, spare=max(config.spare, scenario.facts.spare))
+    return with_small(config) if scenario.facts.small else config
 
 
 def with_small(config: RunConfig) -> RunConfig:

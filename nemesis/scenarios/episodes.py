@@ -197,7 +197,7 @@ def _resolved_params(table: ScenarioFault, nodes: Sequence[str], failover_s: flo
             params[key] = value
 
     # Families require a `target`. With explicit nodes it is only a label for reports.
-    if "nodes" in params:
+    if "nodes" in params and "target" in fault_family.params.__struct_fields__:
         params.setdefault("target", "one" if len(params["nodes"]) == 1 else "minority")
     return params
 

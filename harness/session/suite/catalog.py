@@ -24,6 +24,7 @@ from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.session.suite import mixes
 from kingslayer.harness.session.suite.entry import OWN_FAULTS, SWARM, UNFIT, Function, SuiteTest
 from kingslayer.history.effects import OF_LOAD, Effect
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.families.admin import ACTIONS
 from kingslayer.options.config import RunConfig
@@ -111,7 +112,7 @@ class Catalog:
             return []
 
         # `unmixed` has the families that are impossible here, or that the system does not claim to survive.
-        excluded = {*self._families, *OF_LOAD, *unmixed(self.system, self.impossible)}
+        excluded = {*self._families, *OF_LOAD, OPERATE, *unmixed(self.system, self.impossible)}
         for test in self.of_scenarios(has_own_state=has_own_state):
             if not test.why_unfit:
                 excluded.update(scenarios.shipped(test.scenario).families())

@@ -91,6 +91,10 @@ KNOWN = [
     Server(Register, FORWARDING, "removed-node-reads"),
     # A leader does not wait for a member whose removal it has proposed, and counts it towards its quorum.
     Server(Register, FORWARDING, "skips-leaving-members"),
+    # A leader does not wait for a member that has joined, and counts it towards its quorum.
+    Server(Register, FORWARDING, "skips-new-members"),
+    # The size of a majority is that of the node's start.
+    Server(Register, FORWARDING, "majority-of-first-start"),
     # A node that has restarted starts no timers for the holds that it inherits as a leader.
     Server(Lock, FORWARDING, "no-timers-after-restart"),
     # The same, but only for the holds that it has restored from a snapshot.

@@ -22,14 +22,13 @@ class Raft:
 
     def __init__(self, ip, peers, log, machine, tasks, snapshot_every, mistake):
         self.ip = ip
-        self.others = [peer for peer in peers if peer != ip]
-        self.peers = peers
+        self.first_peers = peers
         self.log = log
         self.machine = machine
         self.tasks = tasks
         self.snapshot_every = snapshot_every
         self.mistake = mistake
-        self.links = Links()
+        self.links = Links(resolves_once=mistake == "resolves-once")
         self.leader = None
         self.heard_at_s = time.monotonic()
         self.applied = log.base
@@ -42,12 +41,21 @@ class Raft:
         return self.leader == self.ip
 
     @property
+    def peers(self):
+        return [*dict.fromkeys([*self.first_peers, *self.machine.state.added])]
+
+    @property
+    def others(self):
+        return [peer for peer in self.peers if peer != self.ip]
+
+    @property
     def members(self):
         return [peer for peer in self.peers if peer not in self.machine.state.removed]
 
     @property
     def quorum(self):
-        return len(self.members) // 2 + 1
+        counted = self.first_peers if self.mistake == "majority-of-first-start" else self.members
+        return min(len(counted) // 2 + 1, len(self.members))
 
     @property
     def has_taken_over(self):
@@ -157,11 +165,17 @@ class Raft:
     def _lead(self):
         print("leads in term", self.log.term, flush=True)
         self.leader = self.ip
-        self.matched = dict.fromkeys(self.others, 0)
-        self.has_news = {peer: asyncio.Event() for peer in self.others}
-        for peer in self.others:
-            self.tasks.create_task(self._replicate(peer, self.log.term, self.log.last))
+        self.matched = {}
+        self.has_news = {}
+        self._replicate_to_new_peers()
         self.propose({"op": "take_over"})
+
+    def _replicate_to_new_peers(self):
+        for peer in self.others:
+            if peer not in self.matched:
+                self.matched[peer] = 0
+                self.has_news[peer] = asyncio.Event()
+                self.tasks.create_task(self._replicate(peer, self.log.term, self.log.last))
 
     async def _replicate(self, peer, term, index):
         has_news = self.has_news[peer]
@@ -193,6 +207,8 @@ class Raft:
 
     def _skips(self, peer):
         """Return whether a mistaken leader takes a silent peer's consent for granted."""
+        if self.mistake == "skips-new-members":
+            return peer in self.machine.state.added
         if self.mistake != "skips-leaving-members":
             return False
         return any(entry["op"] == "remove" and entry["key"] == peer for entry in self.log.after(self.applied))
@@ -202,6 +218,7 @@ class Raft:
         stored = sorted(matched[member] for member in self.members)[-self.quorum]
         if self.log.has(stored, self.log.term):
             self._apply_up_to(stored)
+            self._replicate_to_new_peers()
             if self.mistake == "reads-before-catching-up":
                 asyncio.get_running_loop().call_later(HEARTBEAT_S, self._announce, self.applied)
         if self.ip not in self.members:

@@ -10,6 +10,7 @@ class State:
     attached: dict = field(default_factory=dict)
     registers: dict = field(default_factory=dict)
     removed: dict = field(default_factory=dict)
+    added: dict = field(default_factory=dict)
 
     def owned(self, command):
         """Return the hold that a command names, unless it has ended."""
@@ -63,6 +64,7 @@ class State:
                 return {}
             case "add":
                 self.removed.pop(key, None)
+                self.added[key] = index
                 return {}
         return None
 
