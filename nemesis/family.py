@@ -149,7 +149,7 @@ class Family:
     @property
     def changes_names(self) -> bool:
         """Whether only a system with `addresses_change` gets this family without asking for it."""
-        return Effect.CHANGES_NAMES in self.effects
+        return "resolver" in self.uses
 
     @property
     def waits(self) -> bool:

@@ -14,7 +14,7 @@ import subprocess
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.clusters.agent.host_files import BIND_ALL
-from kingslayer.clusters.agent.identity import set_host_name
+from kingslayer.clusters.agent.identity import HOST_NAME_CHARS_MAX, set_host_name
 from kingslayer.clusters.agent.image_users import Users
 from kingslayer.clusters.agent.layers import (
     make_read_only,
@@ -72,6 +72,7 @@ def spawn_in(
         socket.send_fds(writer, [b"ok"], [os.open("/", os.O_PATH), os.open("/proc/self/ns/mnt", os.O_RDONLY)])
 
     machine.release_image()
+    machine.image_hosts = _image_hosts(machine, root)
     with reader, writer:
         reader.setblocking(False)
         try:
@@ -110,8 +111,7 @@ def enter(root: dict[str, Any], users: Users, machine: Machine) -> None:
     os.chdir(view_of_image(root["folder"], changes, f"{folder}.layers", users))
     os.chroot(".")  # from here on, no link of the image leads out of it
     _prepare_files(root, users, workdir)
-    nodes = {} if root["hostname"] else machine.hosts  # a compose file, for one, decides which names exist
-    write_hosts({"localhost": "127.0.0.1", **nodes, socket.gethostname(): machine.ip, **root["hosts"]})
+    _write_unless_equal("/etc/hosts", hosts_text(machine))
     _write_unless_equal("/etc/hostname", f"{socket.gethostname()}\n")
     with contextlib.suppress(OSError):  # in some images it is a link that leads nowhere
         _write_unless_equal("/etc/machine-id", f"{machine_id(machine.name or machine.ip)}\n")
@@ -223,9 +223,20 @@ def name_user(home: str) -> None:
                 os.fsync(file.fileno())  # a power failure must not leave half a line
 
 
-def write_hosts(addresses: dict[str, str]) -> None:
-    """Write /etc/hosts."""
-    _write_unless_equal("/etc/hosts", "".join(f"{ip} {name}\n" for name, ip in addresses.items()))
+def hosts_text(machine: Machine) -> str:
+    """Return the present /etc/hosts of the last server's image."""
+    answers = machine.answers()
+    addresses = {name: answers.get(target, target) for name, target in machine.image_hosts.items()}
+    return "".join(f"{ip} {name}\n" for name, ip in addresses.items() if ip)
+
+
+def _image_hosts(machine: Machine, root: dict[str, Any]) -> dict[str, str]:
+    """Return `Machine.image_hosts` for a server that starts now."""
+    nodes = {} if root["hostname"] else machine.hosts  # a compose file, for one, decides which names exist
+    host_name = root["hostname"][:HOST_NAME_CHARS_MAX] or socket.gethostname()
+    addresses = {"localhost": "127.0.0.1", **nodes, host_name: machine.ip, **root["hosts"]}
+    node_by_ip = {ip: name for name, ip in machine.hosts.items()}
+    return {name: node_by_ip.get(ip, ip) for name, ip in addresses.items()}
 
 
 def _write_unless_equal(path: str, text: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Mapping
 
 from kingslayer.clusters.agent.firewall import CUT, address
 from kingslayer.clusters.agent.machine import Machine, Part
@@ -16,6 +17,7 @@ class Links(Part):
         super().__init__(machine)
         self.firewall = machine.firewall
         self.unheard: set[str] = set()
+        machine.when_moved.append(self._follow)
 
     def do_cut(self, sources: list[str]) -> None:
         self.firewall.set({CUT: [f"-s {source}/32 -j DROP" for source in sorted(set(map(address, sources)))]})
@@ -31,3 +33,7 @@ class Links(Part):
 
     def heal(self) -> None:
         self.do_cut([])
+
+    def _follow(self, moves: Mapping[str, str]) -> None:
+        if not self.unheard.isdisjoint(moves):
+            self.do_cut([moves.get(source, source) for source in self.unheard])

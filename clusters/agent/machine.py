@@ -10,6 +10,7 @@ import signal
 import time
 from typing import TYPE_CHECKING, Any
 
+from kingslayer.clusters.agent import identity
 from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
 from kingslayer.clusters.agent.processes import OUTPUT_BYTES, AgentRefusal, descendants, is_runtime, parents
@@ -17,7 +18,7 @@ from kingslayer.clusters.agent.rights import as_server, spawn
 
 if TYPE_CHECKING:
     import subprocess
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from kingslayer.clusters.agent.children import Children
     from kingslayer.clusters.agent.output import Output
@@ -35,7 +36,11 @@ class Machine:
     Attributes:
         name: the node's host name; "" on a machine of the user's, which keeps its own.
         hosts: the addresses of all nodes, by their host names.
+        misled: the names that lead to another node, each with that node's name; "" for a name that has vanished.
+        is_container: whether /etc is the node's own.
+        image_hosts: for each name in the last server's image, the node that it stands for, or else its address.
         ip: the node's address.
+        when_moved: each is called after nodes have moved, with their new addresses by their old ones.
         peers: the addresses of the other nodes.
         probe_ports: the port for test packets of each address that does not listen on the usual port.
         folder: the node's folder, where the server's data is.
@@ -64,7 +69,11 @@ class Machine:
         self.jobs = Jobs(self.selector)
         self.name = ""
         self.hosts: dict[str, str] = {}
+        self.misled: dict[str, str] = {}
+        self.is_container = False
+        self.image_hosts: dict[str, str] = {}
         self.ip = ""
+        self.when_moved: list[Callable[[Mapping[str, str]], None]] = []
         self.peers: list[str] = []
         self.probe_ports: dict[str, int] = {}
         self.folder = "/"
@@ -97,6 +106,10 @@ class Machine:
         self.spawn = seccomp.spawn
         self.select = seccomp.select
         return seccomp
+
+    def answers(self) -> dict[str, str]:
+        """Return the address to which each machine's name leads here, or "". As a pod does, a node knows its own."""
+        return identity.answers(self.hosts, {name: to for name, to in self.misled.items() if name != self.name})
 
     def family(self) -> list[int]:
         """Return the server's process and all processes below it; empty if the server is dead."""

@@ -213,6 +213,7 @@ class NodeAgent:
         """Do what `name_on_host` does, for a node that is a container."""
         self.machine.name = name
         self.machine.hosts = hosts
+        self.machine.is_container = True
         identity.write_in_container(name, hosts)
 
     def do_setup(self, ip: str, folder: str, peers: list[str], parts: list[str]) -> None:
@@ -315,7 +316,7 @@ class NodeAgent:
         machine.sent.clear()
         if self.has_host_files:  # again, because the host may have replaced its files in /etc
             name_user()
-            identity.cover_on_host(machine.name, machine.hosts)
+            identity.cover_on_host(machine.name, machine.answers())
 
         default_env = {"PATH": os.environ["PATH"], "HOME": machine.folder, "LANG": "C.UTF-8"}
         # As Docker and Kubernetes do. Many programs take it for their identity.

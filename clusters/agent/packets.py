@@ -32,10 +32,13 @@ class Packets(Part):
         self.nodes = PacketQueues(NODE_QUEUES, machine.selector)
         self.clients = PacketQueues(CLIENT_QUEUES, machine.selector)
         self.clients_address = ""
+        self.shaped_links: dict[str, dict[str, float]] = {}
+        machine.when_moved.append(self._follow)
 
     def do_shape(self, links: dict[str, dict[str, float]]) -> None:
         links = {address(source): effects for source, effects in links.items()}
         self._apply(self.nodes, links, {source: (SHAPE, coming_from(source)) for source in links})
+        self.shaped_links = links
 
     def do_shaped(self) -> dict[str, Any]:
         return {"rules": len(self.firewall.rules(SHAPE)), "links": self.nodes.report()}
@@ -59,8 +62,12 @@ class Packets(Part):
         return min(times, default=None)
 
     def heal(self) -> None:
-        self._apply(self.nodes, {}, {})
+        self.do_shape({})
         self._apply(self.clients, {}, {})
+
+    def _follow(self, moves: Mapping[str, str]) -> None:
+        if not self.shaped_links.keys().isdisjoint(moves):
+            self.do_shape({moves.get(source, source): effects for source, effects in self.shaped_links.items()})
 
     def _apply(
         self, queues: PacketQueues, links: Mapping[str, Mapping[str, float]], places: Mapping[str, tuple[str, str]]

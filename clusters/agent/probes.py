@@ -8,6 +8,7 @@ import selectors
 import socket
 import struct
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from kingslayer.clusters.agent.firewall import address
@@ -96,16 +97,28 @@ class Probes(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        self.probes = ProbeSocket()
-        self.probes.other_ports = machine.probe_ports
-        self.probes.bind(machine.ip)
-        machine.selector.register(self.probes.socket, selectors.EVENT_READ, self.probes.take)
+        self.probes = self._open()
+        machine.when_moved.append(self._follow)
 
     def do_send(self, targets: list[str], count: int, size: int) -> None:
         self.probes.send([address(target) for target in targets], count, size)
 
     def do_received(self) -> dict[str, dict[str, Any]]:
         return self.probes.received()
+
+    def _open(self) -> ProbeSocket:
+        probes = ProbeSocket()
+        probes.other_ports = self.machine.probe_ports
+        probes.bind(self.machine.ip)
+        self.machine.selector.register(probes.socket, selectors.EVENT_READ, probes.take)
+        return probes
+
+    def _follow(self, moves: Mapping[str, str]) -> None:
+        """Listen on the node's new address, if it has one."""
+        if self.probes.socket.getsockname()[0] != self.machine.ip:
+            self.machine.selector.unregister(self.probes.socket)
+            self.probes.socket.close()
+            self.probes = self._open()
 
 
 def arrival_ns(told: list[tuple[int, int, bytes]]) -> int:

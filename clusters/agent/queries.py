@@ -25,7 +25,7 @@ from kingslayer.clusters.agent.tcp import RST, TcpSegment
 
 if TYPE_CHECKING:
     import selectors
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from kingslayer.clusters.agent.statement_relay import StatementRelay
 
@@ -132,6 +132,7 @@ class Queries(Part):
         self.all_after_s = 0.0
         self.first_reset_s: float | None = None
         self.relay: StatementRelay | None = None
+        machine.when_moved.append(self._follow)
         self.relayed: list[str] = []
 
     def do_reset(
@@ -193,15 +194,24 @@ class Queries(Part):
             return
         from kingslayer.clusters.agent.statement_relay import StatementRelay  # late: most agents never need it
 
-        ip = self.machine.ip
-        relay = StatementRelay(self.machine.selector, ip, _original_target)
-        redirect = f"-d {ip}/32 -p tcp -j DNAT --to-destination {ip}:{relay.port}"
+        relay = StatementRelay(self.machine.selector, self.machine.ip, _original_target)
         try:
-            self.machine.firewall.set({RELAYED: [f"-s {address(source)}/32 {redirect}" for source in sources]})
+            self._redirect_to(relay)
         except AgentRefusal:  # the kernel has no NAT
             relay.close()
         else:
             self.relay = relay
+
+    def _redirect_to(self, relay: StatementRelay) -> None:
+        ip = self.machine.ip
+        redirect = f"-d {ip}/32 -p tcp -j DNAT --to-destination {ip}:{relay.port}"
+        self.machine.firewall.set({RELAYED: [f"-s {address(source)}/32 {redirect}" for source in self.relayed]})
+
+    def _follow(self, moves: Mapping[str, str]) -> None:
+        self.relayed = [moves.get(source, source) for source in self.relayed]
+        if self.relay:
+            self.relay.follow(moves)
+            self._redirect_to(self.relay)
 
     def do_forget(self) -> None:
         """Let the relay forget the statements that it has seen."""

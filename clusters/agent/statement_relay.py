@@ -20,7 +20,7 @@ from kingslayer.clusters.agent.dialects import NAME_CHARS_MAX, DatabaseRequest, 
 from kingslayer.clusters.agent.statement_turns import Turns
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
 PIECE_BYTES = 1 << 16
 BACKLOG_BYTES_MAX = 1 << 22
@@ -620,6 +620,24 @@ class StatementRelay:
 
     def _delayed(self) -> list[str]:
         return [session.delayed for session in self.sessions if session.delayed]
+
+    def follow(self, moves: Mapping[str, str]) -> None:
+        """Let all that is known about some replicas go with them to their new addresses."""
+
+        def new(source: str) -> str:
+            return moves.get(source, source)
+
+        self.aim = self.aim._replace(sources=[new(source) for source in self.aim.sources])
+        for session in self.sessions:
+            session.source = new(session.source)
+        for known in self.statements.values():
+            known.sent_s = {new(source): sent_s for source, sent_s in known.sent_s.items()}
+        self.hits = [(new(source), statement) for source, statement in self.hits]
+        self.strikes = [strike._replace(source=new(strike.source)) for strike in self.strikes]
+        self.matches = {(new(source), statement): places for (source, statement), places in self.matches.items()}
+        self._turns = defaultdict(Turns, {new(source): turns for source, turns in self._turns.items()})
+        self._connections = Counter({new(source): count for source, count in self._connections.items()})
+        self._have_failed_start = set(map(new, self._have_failed_start))
 
     def _accept(self) -> None:
         """Accept a replica's connection. A fault on the replica's start may reset it at once."""

@@ -7,6 +7,7 @@ from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any
 
 from kingslayer.clusters.backends.agent_connection import AgentConnection
+from kingslayer.clusters.backends.client_names import ClientNames
 from kingslayer.clusters.backends.endpoint import HarnessEndpoint
 from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.packages.project import Project
@@ -17,10 +18,12 @@ class RemoteBackend:
 
     Attributes:
         project: the user's project, if the nodes run its programs. It is set before `up`.
+        client_names: the names of the machines for the clients; None if the machines keep their own.
     """
 
     lacks: Mapping[str, str] = {}
     project: Project | None = None
+    client_names: ClientNames | None = None
 
     def __init__(self) -> None:
         self.harness: HarnessEndpoint | None = None
@@ -49,6 +52,9 @@ class RemoteBackend:
 
     async def down(self) -> None:
         """End the agents, which remove what they have changed."""
+        if self.client_names is not None:
+            self.client_names.end()
+            self.client_names = None
         if self.harness is not None:
             self.harness.close()
             self.harness = None

@@ -44,8 +44,9 @@ class LineProgram(asyncio.SubprocessProtocol, ABC):
         exit_s: float,
         line_bytes_max: int,
         log: Path | None = None,
+        etc: str = "",
     ) -> None:
-        self._supervised = Supervised(argv)
+        self._supervised = Supervised(argv, etc=etc)
         self._exit_s = exit_s
         self._line_bytes_max = line_bytes_max
         self._transport: asyncio.SubprocessTransport | None = None

@@ -37,12 +37,13 @@ class Supervised:
         until_last: the command has ended when its last process has, so it may be a daemon. By default it has ended with
             its first process, and the others are killed.
         folder: is removed by `end`, and when the harness dies.
+        etc: a folder whose files cover those of /etc for the command; see own_hosts.py.
 
     Attributes:
         pid: the PID of the command's first process; 0 until it has started.
     """
 
-    def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "") -> None:
+    def __init__(self, argv: Sequence[str], *, until_last: bool = False, folder: str = "", etc: str = "") -> None:
         require_posix("running a program under test")
         self.pid = 0
         self._supervisor_pid = 0
@@ -52,7 +53,7 @@ class Supervised:
         # The arguments of `main` in supervisor.py, and the folders from which _PROGRAM imports it.
         settings = (str(self._supervisor_socket.fileno()), str(os.getpid()), "last" if until_last else "first", folder)
         packages = (str(Path(file).parents[1]) for file in (__file__, platforms.__file__))
-        self._argv = [sys.executable, "-ISc", _PROGRAM, *packages, *settings, *argv]
+        self._argv = [sys.executable, "-ISc", _PROGRAM, *packages, *settings, etc, *argv]
         self._options = {
             "pass_fds": [self._supervisor_socket.fileno()],
             "start_new_session": True,  # Ctrl-C must reach only the harness

@@ -1,8 +1,9 @@
 """The supervisor: the process between the harness and one command. supervised.py starts it.
 
-Its arguments are the descriptor of a socket to the harness, the harness's pid, "first" or "last", a folder, and the
-command. It passes its standard streams on to the command, and tells the harness the command's pid, or why it did not
-start. It ends as the command's first or last process does, with the same exit status.
+Its arguments are the descriptor of a socket to the harness, the harness's pid, "first" or "last", a folder, a folder
+with the command's own files of /etc, and the command. It passes its standard streams on to the command, and tells the
+harness the command's pid, or why it did not start. It ends as the command's first or last process does, with the same
+exit status.
 
 Every process that the command starts stays below the supervisor, also a daemon; trees.py has the limits on macOS. The
 supervisor kills them all before it ends. It also ends when the harness closes the socket or dies, even by `kill -9`,
@@ -27,7 +28,7 @@ LOOK_S = 0.25
 _SIGNALS = (signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP)
 
 
-def main(control: str, harness: str, until: str, folder: str, *argv: str) -> None:
+def main(control: str, harness: str, until: str, folder: str, etc: str, *argv: str) -> None:
     """Supervise the command. Without one, only look after the folder."""
     os.set_inheritable(socket := int(control), False)
     keep_together()
@@ -41,7 +42,7 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
 
     status = None
     try:
-        first_pid, error = _start(argv) if argv else (0, 0)
+        first_pid, error = _start(argv, etc) if argv else (0, 0)
         os.write(socket, b"%d %d %d" % (os.getpid(), first_pid, error))
         # Give up stdin, stdout and stderr, so that the harness sees EOF when the command closes its copy.
         for stream in range(3):
@@ -61,13 +62,17 @@ def main(control: str, harness: str, until: str, folder: str, *argv: str) -> Non
     _exit_with(-signal.SIGKILL if status is None else os.waitstatus_to_exitcode(status))
 
 
-def _start(argv: tuple[str, ...]) -> tuple[int, int]:
+def _start(argv: tuple[str, ...], etc: str) -> tuple[int, int]:
     """Start the command in a process group of its own. Return its pid, and the errno if it cannot be executed."""
     supervisor = os.getpid()
     errno_reader, errno_writer = os.pipe()
     if not (pid := os.fork()):
         try:
             os.setpgid(0, 0)
+            if etc:
+                from kingslayer.clusters.processes.own_hosts import use_files
+
+                use_files(etc)
             die_with(supervisor, signal.SIGKILL)
             for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
                 signal.signal(number, signal.SIG_DFL)

@@ -103,6 +103,11 @@ class RelayLink:
         """Replace the first target, for new connections."""
         self._relay.targets[0] = target
 
+    def follow(self, ip: str) -> None:
+        """Lead new connections to the same ports of another address."""
+        for route in range(self._test_route):
+            self._relay.targets[route] = (ip, self._relay.targets[route][1])
+
     @contextmanager
     def gated(self, may_pass: Callable[[], Coroutine[Any, Any, bool]]) -> Iterator[None]:
         """Inside the block, hold each request until `may_pass` has returned, which runs on the caller's event loop."""

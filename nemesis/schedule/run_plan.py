@@ -15,6 +15,7 @@ from kingslayer.api.errors import ImpossibleFault, UsageError
 from kingslayer.api.protocols import CLIENT_PROCESSES, Backend, Cluster, HasStatus, System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import Topology
+from kingslayer.history.roster import OPERATE
 from kingslayer.history.scripts import given_in
 from kingslayer.nemesis.families import FAMILIES, family
 from kingslayer.nemesis.groups import check_machines
@@ -33,6 +34,7 @@ from kingslayer.options.config import RunConfig, Schedule, Step
 from kingslayer.units import USUAL_FAILOVER_S
 
 CONNECTIONS: Final = "connections"
+FIXED_ADDRESSES: Final = "the system does not say `addresses_change = true`"
 GROUPS: Final[Mapping[str, Collection[str]]] = {
     language.ALL: tuple(FAMILIES.built_in),
     "common": ("partition", "pause", "kill"),
@@ -81,12 +83,21 @@ def impossible(config: RunConfig, backend: Backend, system: System) -> dict[str,
             reasons[name] = reason
         elif config.nodes < fault_family.nodes_min:
             reasons[name] = f"it needs {fault_family.nodes_min} nodes"
+    if config.hosts:
+        reasons.setdefault(OPERATE, "a list of hosts has no spares")
     return reasons
+
+
+def with_fixed_addresses(system: System) -> dict[str, str]:
+    """Return the families that a system gets only on request, because it may resolve a name only once."""
+    if info_of(system).addresses_change:
+        return {}
+    return {name: FIXED_ADDRESSES for name, fault_family in FAMILIES.items() if fault_family.changes_names}
 
 
 def left_out(config: RunConfig, backend: Backend, system: System) -> dict[str, str]:
     """Return the fault families that groups such as `all` omit from this run, each with the reason."""
-    unsupported = impossible(config, backend, system)
+    unsupported = with_fixed_addresses(system) | impossible(config, backend, system)
     reasons = {name: unsupported.get(name) or fault_family.why_not_in_all for name, fault_family in FAMILIES.items()}
     return {name: reason for name, reason in reasons.items() if reason}
 
@@ -193,6 +204,8 @@ def _planned(
         families_in_all = expand([language.ALL], missing)
         return language.read(Path(files[0]), nodes, config.time_limit_s, config.interval_s, families_in_all, random)
 
+    if OPERATE in config.nemesis:
+        raise UsageError(f"the steps of {OPERATE} cannot be drawn at random", "write them into a schedule or a test")
     for name in (name for name in config.nemesis if name not in FAMILIES):
         # A misspelt scenario would otherwise get an error that lists only families.
         if similar := get_close_matches(name, SCENARIOS, n=1, cutoff=0.8):

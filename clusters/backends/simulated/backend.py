@@ -23,7 +23,7 @@ from kingslayer.clusters.backends.in_process import MemoryBackend, MemoryNode, N
 from kingslayer.clusters.backends.simulated.clock import Clock
 from kingslayer.clusters.backends.simulated.disk import Disk, Files
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
-from kingslayer.clusters.backends.simulated.names import Host, importing_on
+from kingslayer.clusters.backends.simulated.names import Host, SimulatedResolver, importing_on
 from kingslayer.clusters.backends.simulated.packets import CLIENTS, Interface, PacketLink
 from kingslayer.clusters.backends.simulated.process import SimulatedProcess
 from kingslayer.clusters.backends.simulated.programs import program_of
@@ -46,6 +46,7 @@ class SimulatedNetwork(Network):
         self.links: defaultdict[tuple[str, str], PacketLink] = defaultdict(lambda: PacketLink(loop.random))
         self.processes: dict[str, SimulatedProcess] = {}
         self.addresses: dict[str, str] = {}  # by host name
+        self.client_resolver = SimulatedResolver(self.addresses)
         self._calls: list[Callable[[], None]] = []
 
     def when_changed(self, call: Callable[[], None]) -> None:
@@ -68,6 +69,7 @@ class SimulatedNode(MemoryNode):
         network.addresses[name] = ip
         self.host = Host(name, network.addresses, folder.with_name(f"{name}.etc"))
         self.host.write_files()
+        self.resolver = self.host.resolver
         self._loop = network.loop
         self._processes = network.processes
         self._ends: list[tuple[float, ServerEnd]] = []
@@ -132,6 +134,7 @@ class SimulatedNode(MemoryNode):
     async def wipe(self) -> None:
         await super().wipe()
         self._ends.clear()
+        self.resolver.misled_names.clear()
         self._storage.flush_all()
         shutil.rmtree(self.folder, ignore_errors=True)
 
@@ -192,6 +195,7 @@ class _Harness:
 
     ip: str
     probes: Probes
+    resolver: SimulatedResolver
 
 
 class SimulatedBackend(MemoryBackend):
@@ -203,7 +207,7 @@ class SimulatedBackend(MemoryBackend):
     def __init__(self, run_id: str) -> None:
         super().__init__(run_id)
         self._run_id = run_id
-        for part in ("packets", "clock", "disk", "flush_delay", "files"):
+        for part in ("packets", "clock", "disk", "flush_delay", "files", "resolver"):
             del self.lacks[part]
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
@@ -217,7 +221,8 @@ class SimulatedBackend(MemoryBackend):
         self._files = self._files or ActiveRun(self._run_id)
         loop.links = SimulatedNetwork(loop)
         self._network = loop.links
-        self.harness = _Harness(CLIENTS, Interface(CLIENTS, self._network.links, self._network.touch))
+        interface = Interface(CLIENTS, self._network.links, self._network.touch)
+        self.harness = _Harness(CLIENTS, interface, self._network.client_resolver)
         return await super().up(names, paths, parts)
 
     def _node(self, name: str, ip: str) -> MemoryNode:

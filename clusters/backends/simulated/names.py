@@ -7,8 +7,8 @@ import io
 import os
 import platform
 import socket
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, Final
@@ -16,17 +16,54 @@ from typing import Any, Final
 from kingslayer.clusters.agent.machine_ids import own_files
 
 
+class SimulatedResolver:
+    """Implements kingslayer.api.parts.Resolver, for the machine `own` or for the clients."""
+
+    def __init__(self, addresses: Mapping[str, str], own: str = "") -> None:
+        self.addresses = addresses
+        self.misled_names: dict[str, str] = {}
+        self._own = own
+
+    def resolved(self, host: Any) -> Any:
+        """Return the address of a machine's name, and any other host as it is.
+
+        Raises:
+            socket.gaierror: the name has vanished.
+        """
+        to = host if host == self._own else self.misled_names.get(host, host)
+        if host and not to:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return self.addresses.get(to, host)
+
+    async def mislead(self, names: Sequence[str], to: str) -> None:
+        self.misled_names.update(dict.fromkeys(names, to))
+
+    async def restore(self, names: Sequence[str]) -> None:
+        for name in names:
+            self.misled_names.pop(name, None)
+
+    async def misled(self) -> Mapping[str, str]:
+        return dict(self.misled_names)
+
+    async def look_up(self, names: Sequence[str]) -> Mapping[str, str]:
+        found = dict.fromkeys(names, "")
+        for name in names:
+            with suppress(socket.gaierror):
+                found[name] = self.resolved(name)
+        return found
+
+
 class Host:
     """The identity of a simulated machine.
 
     Args:
-        addresses: those of all machines, by name.
+        addresses: those of all machines, by name. It gains the machines that are made later.
         folder: a new folder for the files that stand in for /etc/hostname and /etc/machine-id.
     """
 
     def __init__(self, name: str, addresses: Mapping[str, str], folder: Path) -> None:
         self.name = name
-        self.addresses = addresses
+        self.resolver = SimulatedResolver(addresses, name)
         self._folder = folder
         self._texts = own_files(name)
 
@@ -70,13 +107,13 @@ def _platform_uname(host: Host, _: Any) -> Any:
 
 
 def _address_info(machine: Host, real: Any, host: Any, *args: Any, **options: Any) -> Any:
-    return real(machine.addresses.get(host, host), *args, **options)
+    return real(machine.resolver.resolved(host), *args, **options)
 
 
 def _host_entry(host: Host, real: Any, name_or_ip: Any) -> Any:
     """Replace `socket.gethostbyname_ex` and `socket.gethostbyaddr`, which `socket.getfqdn` calls."""
-    for name, ip in host.addresses.items():
-        if name_or_ip in (name, ip):
+    for name, ip in host.resolver.addresses.items():
+        if ip == host.resolver.resolved(name_or_ip):
             return name, [], [ip]
     return real(name_or_ip)
 
@@ -88,7 +125,7 @@ def _open(host: Host, real: Any, file: Any, *args: Any, **options: Any) -> Any:
 _REAL_UNAME: Final = platform.uname()
 REPLACEMENTS: Final[list[tuple[Any, str, Callable[..., Any]]]] = [
     (socket, "gethostname", lambda host, _: host.name),
-    (socket, "gethostbyname", lambda host, real, name: host.addresses.get(name) or real(name)),
+    (socket, "gethostbyname", lambda host, real, name: real(host.resolver.resolved(name))),
     (socket, "gethostbyname_ex", _host_entry),
     (socket, "gethostbyaddr", _host_entry),
     (socket, "getaddrinfo", _address_info),

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import Any, Final, Protocol
 
 from kingslayer.clusters._kernels.events import BUFFER_BYTES_MAX, Agenda, Pipe
+from kingslayer.clusters.backends.simulated.names import SimulatedResolver
 from kingslayer.clusters.backends.simulated.packets import AGAIN_S, CLIENTS, PacketLink
 from kingslayer.clusters.backends.simulated.process import PROCESS, SimulatedProcess
 
@@ -25,6 +26,7 @@ class SimulatedLinks(Protocol):
 
     links: defaultdict[tuple[str, str], PacketLink]
     processes: dict[str, SimulatedProcess]
+    client_resolver: SimulatedResolver
     ports: Iterator[int]  # for the clients' ends of connections
     random: Random
 
@@ -326,8 +328,8 @@ async def connect(
     """
     process = PROCESS.get()
     source_ip = CLIENTS if process is None else process.ip
-    if process is not None:
-        ip = process.host.addresses.get(ip, ip)
+    resolver = links.client_resolver if process is None else process.host.resolver
+    ip = resolver.resolved(ip)
     ip = source_ip if ip in LOOPBACK else ip
 
     # The handshake takes a moment, and waits while either direction is cut.

@@ -323,6 +323,8 @@ class DescriptionFile(msgspec.Struct, kw_only=True):
 
     An [outage](checks.md#the-service-serves) that only the server can have caused is then an anomaly instead of a note.
     """
+    addresses_change: bool = False
+    """Whether nodes may [return under other addresses](../guides/addresses.md)."""
     stateless: bool = False
     """Whether the nodes keep all their state in a [shared service](#services).
 

@@ -18,6 +18,7 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, NotSent
+from kingslayer.clusters.backends.client_names import files_for_clients
 from kingslayer.clusters.processes.line_program import LineProgram
 from kingslayer.clusters.systems.described.exchanges import excerpt, record_exchange
 from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
@@ -157,7 +158,14 @@ class _Process(LineProgram):
     """A running client program. If it exits or violates the protocol, its requests raise ContractError."""
 
     def __init__(self, command: Command, open_request: bytes) -> None:
-        super().__init__(command.argv, command.folder, command.env, exit_s=LAST_WORDS_S, line_bytes_max=LINE_BYTES_MAX)
+        super().__init__(
+            command.argv,
+            command.folder,
+            command.env,
+            exit_s=LAST_WORDS_S,
+            line_bytes_max=LINE_BYTES_MAX,
+            etc=files_for_clients(),
+        )
         self.command = command
         self.open_request = open_request
         self.conversation = Conversation(self.write, self._abort)

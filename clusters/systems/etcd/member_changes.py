@@ -54,7 +54,7 @@ class MemberChanges(MemberSystem):
         async def join(facet: Any) -> None:
             # An earlier attempt with an unknown outcome may have added the node already.
             if not await names_of(facet, node):
-                await facet.join(node.name, node.ip)
+                await facet.join(node.name, self.host(node))
 
         if not await self.is_member(node):
             await erase(node)
@@ -83,16 +83,16 @@ class MemberChanges(MemberSystem):
 
     def names_of(self, members: Sequence[_Member]) -> dict[str, str]:
         """Return the nodes' names by the ids of these members. Members that are not nodes are left out."""
-        names = {node.ip: node.name for node in self.nodes}
+        names = {self.host(node): node.name for node in self.nodes}
         return {f"{member.id:x}": names[member.ip] for member in members if member.ip in names}
 
     async def _start_as_new(self, node: Node, others: Sequence[Node]) -> None:
         """Start a node that the others know as a member, with an empty disk."""
         await erase(node)
         addresses = await _addresses(others)
-        names = {node.ip: node.name for node in self.nodes}
+        names = {self.host(node): node.name for node in self.nodes}
         # Clients may have added members that are not nodes. The new member has to know those, too.
-        members = {names.get(address, f"member-{address}"): address for address in (*addresses, node.ip)}
+        members = {names.get(address, f"member-{address}"): address for address in (*addresses, self.host(node))}
         self.commands[node.name] = self.command(node, members)
         await self.start(node)
 

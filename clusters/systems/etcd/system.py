@@ -24,7 +24,7 @@ from kingslayer.clusters.systems.etcd.member_changes import PEER_PORT, MemberCha
 from kingslayer.clusters.systems.shared.choices import numbers
 from kingslayer.clusters.systems.shared.http import get
 from kingslayer.clusters.systems.shared.members import DATA
-from kingslayer.clusters.systems.shared.server import SETTINGS
+from kingslayer.clusters.systems.shared.server import BY_NAME, SETTINGS
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 
 CLIENT_PORT: Final = 2379
@@ -95,6 +95,7 @@ class Etcd(MemberChanges, UpgradeSystem):
             "reads": ("linearizable", "serializable"),
             "fsync": ("on", "off"),
             "auth": ("off", "on"),
+            "by_name": BY_NAME,
             "settings": (*SETTINGS, SMALL),
         },
         small={"settings": SMALL},
@@ -115,6 +116,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         "backend-batch-limit": (1, 100, 10_000),
         "backend-batch-interval": ("1ms", "100ms", "1s"),
     }
+    node_flags = (*tunable, "force-new-cluster", "unsafe-no-fsync")
     actions = ACTIONS
     clients: ClassVar = {
         "register": "EtcdRegister",
@@ -188,7 +190,7 @@ class Etcd(MemberChanges, UpgradeSystem):
         self.nodes = nodes
         # The token keeps members of an earlier run, which may still send to these addresses, out of this cluster.
         token = secrets.token_hex(8)
-        members = {node.name: node.ip for node in nodes}
+        members = {node.name: self.host(node) for node in nodes}
         self.commands = {node.name: self.command(node, members, token) for node in nodes}
         for node in nodes:
             await self.start(node)
@@ -256,14 +258,15 @@ class Etcd(MemberChanges, UpgradeSystem):
 
         etcd ignores the initial-* flags once the member has data.
         """
-        peer_url, client_url = (f"http://{node.ip}:{port}" for port in (PEER_PORT, CLIENT_PORT))
+        host = self.host(node)
+        listen_ip = self.listen_ip(node)
         flags = {
             "name": node.name,
             "data-dir": f"{node.folder}/{DATA}",
-            "listen-peer-urls": peer_url,
-            "initial-advertise-peer-urls": peer_url,
-            "listen-client-urls": client_url,
-            "advertise-client-urls": client_url,
+            "listen-peer-urls": f"http://{listen_ip}:{PEER_PORT}",
+            "initial-advertise-peer-urls": f"http://{host}:{PEER_PORT}",
+            "listen-client-urls": f"http://{listen_ip}:{CLIENT_PORT}",
+            "advertise-client-urls": f"http://{host}:{CLIENT_PORT}",
             "initial-cluster": ",".join(f"{name}=http://{ip}:{PEER_PORT}" for name, ip in members.items()),
             "initial-cluster-state": "new" if token else "existing",
             "initial-cluster-token": token or "joins",

@@ -16,7 +16,7 @@ from kingslayer.api.protocols import Node, NodeStatus
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.redis.install import OLDEST, PROGRAM, VERSIONS, install
-from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
+from kingslayer.clusters.systems.shared.server import BY_NAME, SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 
 PORT: Final = 6379
@@ -25,6 +25,8 @@ MASTER: Final = "kingslayer"
 
 DOWN_AFTER_MS: Final = 1000
 FAILOVER_TIMEOUT_MS: Final = 3000
+FAILOVER_S: Final = 10.0
+"""Generous, because the bound for an outage must outlast the 30 s for which a Sentinel does nothing after a pause."""
 
 SERVING_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 0.4
@@ -48,7 +50,7 @@ class Redis(UpgradeSystem):
     info = SystemInfo(
         summary="Redis with Sentinel: asynchronous replication, so acknowledged writes may be lost",
         versions=VERSIONS,
-        options={"fsync": ("off", "on"), "settings": SETTINGS},
+        options={"fsync": ("off", "on"), "by_name": BY_NAME, "settings": SETTINGS},
         small={"settings": SETTINGS},
     )
     oldest = OLDEST
@@ -60,6 +62,8 @@ class Redis(UpgradeSystem):
 
     def __init__(self, version: str = "", options: Mapping[str, Any] = {}) -> None:
         super().__init__(version, options)
+        if self.is_by_name:  # Sentinel supports host names so that it can fail over among pods
+            self._add_facts(available=True, failover_s=FAILOVER_S)
         self._names: dict[str, str] = {}
         self.own_settings: Mapping[str, object] = {}
         self.actions = {
@@ -77,16 +81,50 @@ class Redis(UpgradeSystem):
     async def boot(self, nodes: Sequence[Node]) -> None:
         """See System. The first node starts as the master; all start at once."""
         self.commands = {node.name: [*self.installed.command, f"{node.folder}/redis.conf"] for node in nodes}
-        self._names = {node.ip: node.name for node in nodes}
+        self._names = {self.host(node): node.name for node in nodes}
         settings = self.drawn | (_FLUSHED if self.chosen["fsync"] == "on" else {})
         settings |= {name: _in_config(name, value) for name, value in self.own_settings.items()}
-        await asyncio.gather(*(_configure(node, nodes, settings) for node in nodes))
+        await asyncio.gather(*(self._configure(node, nodes, settings) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
 
         async def is_ready_and_knows_all(node: Node) -> bool:
             return await self.ready(node) and await _knows_all(node, len(nodes) - 1)
 
         await self.wait(nodes, is_ready_and_knows_all, "discover the other nodes", SERVING_TIMEOUT_S)
+
+    async def _configure(self, node: Node, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
+        """Write the node's two configurations. Both programs rewrite theirs when roles change."""
+        master = nodes[0]
+        redis = [
+            f"bind {self.listen_ip(node)}",
+            f"port {PORT}",
+            f"dir {node.folder}",
+            "protected-mode no",
+            *(f"{name} {value}" for name, value in settings.items()),
+            "repl-diskless-sync-delay 0",
+            "repl-ping-replica-period 1",
+        ]
+        if node.name != master.name:
+            redis.append(f"replicaof {self.host(master)} {PORT}")
+        if self.is_by_name:
+            redis.append(f"replica-announce-ip {node.name}")
+        by_name = ("resolve-hostnames yes", "announce-hostnames yes", f"announce-ip {node.name}")
+
+        quorum = len(nodes) // 2 + 1
+        sentinel = [
+            f"bind {self.listen_ip(node)}",
+            f"port {SENTINEL_PORT}",
+            f"dir {node.folder}",
+            "protected-mode no",
+            *(f"sentinel {setting}" for setting in by_name if self.is_by_name),
+            f"sentinel monitor {MASTER} {self.host(master)} {settings.get('port', PORT)} {quorum}",
+            f"sentinel down-after-milliseconds {MASTER} {DOWN_AFTER_MS}",
+            f"sentinel failover-timeout {MASTER} {FAILOVER_TIMEOUT_MS}",
+            # Otherwise a Sentinel asks for replicas at its start, before there are any, and then after ten seconds.
+            *(f"sentinel known-replica {MASTER} {self.host(node)} {PORT}" for node in nodes[1:]),
+        ]
+        texts = {"redis.conf": redis, "sentinel.conf": sentinel}
+        await write_files(node, {name: "\n".join([*lines, ""]) for name, lines in texts.items()})
 
     def beside(self, node: Node) -> Sequence[str]:
         """Return the arguments of the node's Sentinel."""
@@ -194,33 +232,3 @@ def _in_config(name: str, value: object) -> str:
     if isinstance(value, bool):
         return "yes" if value else "no"
     return _quoted(str(value)) if value == "" or name == "requirepass" else str(value)
-
-
-async def _configure(node: Node, nodes: Sequence[Node], settings: Mapping[str, object]) -> None:
-    """Write the node's two configurations. Both programs rewrite theirs when roles change."""
-    master = nodes[0]
-    redis = [
-        f"bind {node.ip}",
-        f"port {PORT}",
-        f"dir {node.folder}",
-        "protected-mode no",
-        *(f"{name} {value}" for name, value in settings.items()),
-        "repl-diskless-sync-delay 0",
-        "repl-ping-replica-period 1",
-    ]
-    if node.name != master.name:
-        redis.append(f"replicaof {master.ip} {PORT}")
-    quorum = len(nodes) // 2 + 1
-    sentinel = [
-        f"bind {node.ip}",
-        f"port {SENTINEL_PORT}",
-        f"dir {node.folder}",
-        "protected-mode no",
-        f"sentinel monitor {MASTER} {master.ip} {settings.get('port', PORT)} {quorum}",
-        f"sentinel down-after-milliseconds {MASTER} {DOWN_AFTER_MS}",
-        f"sentinel failover-timeout {MASTER} {FAILOVER_TIMEOUT_MS}",
-        # Otherwise a Sentinel asks for replicas at its start, before there are any, and then after ten seconds.
-        *(f"sentinel known-replica {MASTER} {node.ip} {PORT}" for node in nodes[1:]),
-    ]
-    texts = {"redis.conf": redis, "sentinel.conf": sentinel}
-    await write_files(node, {name: "\n".join([*lines, ""]) for name, lines in texts.items()})

@@ -77,15 +77,15 @@ class MemberChanges(ServerSystem):
     async def members(self, node: Node) -> frozenset[str]:
         """See HasMembership."""
         numbers = (await self.ensemble(node)).numbers
-        return frozenset(node.name for node in self.nodes if node.ip in numbers)
+        return frozenset(node.name for node in self.nodes if self.host(node) in numbers)
 
     async def remove(self, node: Node) -> None:
         """See HasMembership. A removed server goes on as a follower without a vote, until it is killed."""
 
         async def leave(other: Node) -> None:
             numbers, version = await self.ensemble(other)
-            if node.ip in numbers:
-                await self._reconfigure(other, version, leaving=str(numbers[node.ip]))
+            if self.host(node) in numbers:
+                await self._reconfigure(other, version, leaving=str(numbers[self.host(node)]))
 
         await self._ask_others(node, leave, f"{node.name} could not be removed")
         await erase(node)
@@ -97,8 +97,8 @@ class MemberChanges(ServerSystem):
         """
         ensemble = await self._ask_others(node, self.ensemble, f"no other node said whether {node.name} is a member")
         numbers = ensemble.numbers
-        if node.ip not in numbers:
-            numbers[node.ip] = self._new_number(numbers)
+        if self.host(node) not in numbers:
+            numbers[self.host(node)] = self._new_number(numbers)
             await node.signal(SIGKILL)
             await erase(node)
             await node.run(["sh", "-c", 'rm -f "$0"/zoo.cfg*', node.folder])
@@ -111,8 +111,10 @@ class MemberChanges(ServerSystem):
 
         async def join(other: Node) -> None:
             current_numbers, version = await self.ensemble(other)
-            if node.ip not in current_numbers:
-                await self._reconfigure(other, version, joining=self.member_line(node.ip, numbers[node.ip]))
+            if self.host(node) not in current_numbers:
+                await self._reconfigure(
+                    other, version, joining=self.member_line(self.host(node), numbers[self.host(node)])
+                )
 
         await self._ask_others(node, join, f"{node.name} could not be added")
 

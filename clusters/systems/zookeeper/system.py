@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final
 from kingslayer.api.protocols import Node, NodeDigest, NodeStatus
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.packages.installed import Installed
-from kingslayer.clusters.systems.shared.server import SETTINGS, write_files
+from kingslayer.clusters.systems.shared.server import BY_NAME, SETTINGS, write_files
 from kingslayer.clusters.systems.shared.upgrades import UpgradeSystem
 from kingslayer.clusters.systems.zookeeper.install import OLDEST, PROGRAM, VERSIONS, install
 from kingslayer.clusters.systems.zookeeper.member_changes import RECONFIGURABLE, Ensemble, MemberChanges, ensemble_in
@@ -46,7 +46,12 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         summary="ZooKeeper: tree of nodes on Zab; linearizable writes, three ways to read",
         versions=VERSIONS,
         sparse_digests=True,
-        options={"reads": ("quorum", "sync", "plain"), "fsync": ("on", "off"), "settings": SETTINGS},
+        options={
+            "reads": ("quorum", "sync", "plain"),
+            "fsync": ("on", "off"),
+            "by_name": BY_NAME,
+            "settings": SETTINGS,
+        },
         small={"settings": "random"},
         not_in_all={"membership": "it needs reconfigEnabled, which is not the default; ask for it by name"},
     )
@@ -83,7 +88,7 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
         """See System. All servers start at once, because they look for each other until a majority is there."""
         self.nodes = nodes
         self.commands = {node.name: self._command(node) for node in nodes}
-        numbers = {node.ip: number for number, node in enumerate(nodes, 1)}
+        numbers = {self.host(node): number for number, node in enumerate(nodes, 1)}
         await asyncio.gather(*(self.configure(node, numbers) for node in nodes))
         await asyncio.gather(*(self.start(node) for node in nodes))
         await self.wait(nodes, self.ready, "serve", SERVING_TIMEOUT_S)
@@ -158,18 +163,19 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
             f"syncLimit={SYNC_TICKS}",
             f"dataDir={node.folder}/data",
             f"clientPort={CLIENT_PORT}",
-            f"clientPortAddress={node.ip}",
+            f"clientPortAddress={self.listen_ip(node)}",
             "maxClientCnxns=0",
             "admin.enableServer=false",
             f"4lw.commands.whitelist=srvr,hash{',conf' if self.replaces_nodes else ''}",
             *(self.member_line(ip, number) for ip, number in numbers.items()),
         ]
-        await write_files(node, {"data/myid": str(numbers[node.ip]), "zoo.cfg": "\n".join([*lines, ""])})
+        await write_files(node, {"data/myid": str(numbers[self.host(node)]), "zoo.cfg": "\n".join([*lines, ""])})
 
     def member_line(self, ip: str, number: int) -> str:
         """See MemberChanges. A reconfiguration needs the address for clients, too."""
         line = f"server.{number}={ip}:{PEER_PORT}:{ELECTION_PORT}"
-        return f"{line};{ip}:{CLIENT_PORT}" if self.replaces_nodes else line
+        for_clients = CLIENT_PORT if self.is_by_name else f"{ip}:{CLIENT_PORT}"  # a port alone means all addresses
+        return f"{line};{for_clients}" if self.replaces_nodes else line
 
     def _command(self, node: Node) -> list[str]:
         properties = {
@@ -179,6 +185,8 @@ class ZooKeeper(MemberChanges, UpgradeSystem):
             "org.slf4j.simpleLogger.dateTimeFormat": "yyyy-MM-dd HH:mm:ss.SSS",
             "java.io.tmpdir": node.folder,
         }
+        if self.is_by_name:  # by default the JVM keeps an address for 30 s, and the lack of one for 10 s
+            properties |= {"sun.net.inetaddr.ttl": 1, "sun.net.inetaddr.negative.ttl": 1}
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         flags = (f"-D{name}={value}" for name, value in properties.items())
         return [*self.installed.command, *_JVM, *flags, main, f"{node.folder}/zoo.cfg"]

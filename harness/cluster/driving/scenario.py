@@ -15,18 +15,20 @@ import dataclasses
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from kingslayer.api.capabilities import actions_of, services_of
+from kingslayer.api.capabilities import HasMembership, actions_of, services_of
 from kingslayer.api.features import Features
 from kingslayer.api.protocols import System
 from kingslayer.api.system_info import info_of
 from kingslayer.api.topology import topology_of
 from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.history.effects import GROW, OF_LOAD, Effect
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import FAMILIES, family
 from kingslayer.nemesis.scenarios import Scenario
 from kingslayer.nemesis.scenarios.episodes import USUAL_HOLD_S
 from kingslayer.nemesis.scenarios.over_store import ANY_LEASE, ANY_ORCHESTRATOR, Timings, episodes_of, lacking
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
+from kingslayer.nemesis.schedule.run_plan import with_fixed_addresses
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import facets_with
 from kingslayer.promises import store_situations
@@ -133,11 +135,21 @@ def concerns(scenario: Scenario, system: System) -> bool:
 def is_in_suite(scenario: Scenario, system: System) -> bool:
     """Return whether the full suite of a system lists a scenario, even if it then does not fit."""
     has_primitives = not scenario.facts.own_primitives or bool(info_of(system).extends)
-    return scenario.facts.suite and has_primitives and concerns(scenario, system)
+    has_addresses = not scenario.facts.addresses_change or info_of(system).addresses_change
+    has_members = not scenario.facts.spare or _changes_members(system)
+    return scenario.facts.suite and has_primitives and has_addresses and has_members and concerns(scenario, system)
+
+
+def _changes_members(system: System) -> bool:
+    return isinstance(system, HasMembership) and "membership" not in info_of(system).not_in_all
 
 
 def _survived(system: System, scenario: Scenario | None) -> set[str]:
     survives = {*(info_of(system).survives or FAMILIES)}
+    if info_of(system).addresses_change:
+        survives.update(name for name, fault_family in FAMILIES.items() if fault_family.changes_names)
+    if "membership" in survives:
+        survives.add(OPERATE)
     if scenario and scenario.facts.own_primitives and "kill" in survives:
         survives.update(scenario.families())  # any kill may come between two writes, and lose an answer
     return survives
@@ -149,7 +161,8 @@ def unmixed(system: System, impossible: Mapping[str, str], scenario: Scenario | 
     These are the ones that cannot be injected here, and the ones that the system does not claim to tolerate.
     """
     survives = {*_survived(system, scenario), GROW}
-    return {**{name: "not in the system's `survives`" for name in FAMILIES if name not in survives}, **impossible}
+    unclaimed = {name: "not in the system's `survives`" for name in FAMILIES if name not in survives}
+    return {**unclaimed, **with_fixed_addresses(system), **impossible}
 
 
 def why_unplayable(scenario: Scenario, system: System, nodes: int, impossible: Mapping[str, str]) -> str:

@@ -15,12 +15,12 @@ from kingslayer.api.topology import Topology
 from kingslayer.checkers.elections.late_work import TURNS
 from kingslayer.checkers.elections.work import provable_burst_s
 from kingslayer.checkers.elections.work_log import SESSION_NOTICE_NS
-from kingslayer.checkers.every_run.serving import outage_bound_s
+from kingslayer.checkers.every_run.serving import NAME_CACHE_S, outage_bound_s
 from kingslayer.harness.cluster.driving.failover import PATIENCE_S, failover_timeout_s
 from kingslayer.harness.cluster.driving.takeover import Takeover
 from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.harness.cluster.evidence.reigns import REIGN_S_MAX
-from kingslayer.harness.cluster.planning.measurements import Holds, Measurements, Setup, Survey
+from kingslayer.harness.cluster.planning.measurements import Measurements, Setup, Survey
 from kingslayer.harness.cluster.planning.plan import Adapts, Length, Plan
 from kingslayer.harness.cluster.registry import is_simulated
 from kingslayer.harness.request import Origin, Request
@@ -270,7 +270,9 @@ def _scaled(planned: Plan, scenario: Scenario, request: Request, measured: Measu
     if measured.is_leader_unknown and scenario.aims_at_leader():
         planned = _for_each_node(planned, units)
     if facts.failover:
-        planned = _with_patience(planned, measured.holds)
+        planned = _with_patience(planned, measured.holds.grace_s)
+    elif facts.addresses_change:
+        planned = _with_patience(planned, max(measured.holds.grace_s, NAME_CACHE_S))
     if measured.takeover and facts.new_leaders:
         planned = _watching(planned, request, _timings(measured).watch_s)
     return _waiting_for_recovery(planned) if facts.waits and measured.holds.cross_faults else planned
@@ -322,9 +324,9 @@ def _for_each_node(planned: Plan, units: Units) -> Plan:
     return changed(planned, config=config, schedule=schedule, length_if_aimed=length_if_aimed)
 
 
-def _with_patience(planned: Plan, holds: Holds) -> Plan:
-    """Lengthen each fault's wait for a write, so that a timeout proves an outage."""
-    within_s = round(MARGIN * outage_bound_s(planned.failover_s) + holds.grace_s, 1)
+def _with_patience(planned: Plan, grace_s: float) -> Plan:
+    """Lengthen each fault's wait for a write, so that a timeout proves an outage that outlasts `grace_s`."""
+    within_s = round(MARGIN * outage_bound_s(planned.failover_s) + grace_s, 1)
     steps = (replace(step, write_within_s=within_s) if step.write_within_s else step for step in planned.schedule.steps)
     return changed(planned, schedule=replace(planned.schedule, steps=tuple(steps)))
 

@@ -21,6 +21,7 @@ from kingslayer.harness.cluster.untestable import lacks
 from kingslayer.harness.session.record import Scope
 from kingslayer.harness.session.suite.catalog import ADMIN, own_actions
 from kingslayer.history.effects import OF_LOAD
+from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import FAMILIES, scenarios
 from kingslayer.primitives.built_in import Addition
 from kingslayer.primitives.catalog import BUILT_IN
@@ -51,6 +52,12 @@ OF_REPLICAS: Final[Mapping[type, Addition]] = {
     ),
 }
 """For a replicated system: the TOML setting to suggest for each capability it lacks, the most useful first."""
+CHANGING_ADDRESSES: Final = Addition(
+    "If nodes find each other by name, as pods do, the suite restarts them under new addresses. "
+    "Put this line above the first table.",
+    "addresses_change = true",
+    "addresses",
+)
 TASK_STATUS: Final = Addition(
     "If the queue can tell the state of a task, runs prove that a task is lost where they would otherwise be in doubt.",
     '[client.tasks.status]\nrequest = "GET /jobs/{task}"\nresult = { state = "/state" }\nno = 404\n'
@@ -75,7 +82,7 @@ def scope_of(system: System, impossible: Mapping[str, str], nodes: int | None = 
     # Each table maps a name to the reason why it cannot run, or to "".
     return Scope(
         workloads={name: "" if name in fitting else lacking for name in (*workloads.WORKLOADS, *fitting)},
-        families={name: reasons.get(name, "") for name in FAMILIES.unasked() if name not in OF_LOAD},
+        families={name: reasons.get(name, "") for name in FAMILIES.unasked() if name not in (*OF_LOAD, OPERATE)},
         scenarios={name: "" for name, scenario in shipped.items() if is_in_suite(scenario, system)},
         additions=_additions(system, nodes) if info_of(system).is_described else (),
         untested=_untested(system, nodes) if nodes and info_of(system).is_described else {},
@@ -107,7 +114,9 @@ def _additions(system: System, nodes: int | None) -> tuple[Addition, ...]:
 
     lacking = [primitive for name, primitive in BUILT_IN.items() if name not in system.facets]
     additions += [primitive.suggestion for primitive in lacking if primitive.suggestion]
-    return tuple(additions[:ADDITIONS_MAX])
+    # One line costs so little that it is suggested besides the others.
+    may_move = has_replicas and not info_of(system).addresses_change
+    return (*additions[:ADDITIONS_MAX], *([CHANGING_ADDRESSES] if may_move else []))
 
 
 def _untested(system: System, nodes: int) -> dict[str, str]:

@@ -27,7 +27,7 @@ BEST_FIRST: Final = (
     *("renewal-fails", "quiet-node-loses-store", "leader-hands-over", "leader-loses-store", "leader-writes-late"),
     *("takeover-meets-errors", "statement-fails-once", "store-fails-over", "store-splits", "store-is-away"),
     *("restarts", "quorum-walk", "leader-under-fire", "statement-fails", "statement-hangs", "commit-answer-lost"),
-    *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead"),
+    *("pause-between-queries", "replica-clock-is-wrong", "leader-stays-dead", "pods-restart"),
     *("large-log", "large-snapshot", "disk-recovers", "members-change", "crash-in-rare-write", SWARM),
     *("watch", "follower-needs-snapshot", "leader-wakes-alone", "late-messages", "successor-writes-once"),
     *("damaged-log", *ranked([Trait.CORE]), "wrong-clocks", "split-votes", "slow-takeover"),

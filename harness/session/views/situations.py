@@ -8,7 +8,8 @@ from kingslayer.harness.cluster.driving.scenario import NO_LEASE, STATELESS, UNR
 from kingslayer.harness.session.record import SessionRecord
 from kingslayer.harness.session.result import SessionResult
 from kingslayer.harness.session.suite.entry import UNFIT
-from kingslayer.promises import store_situations
+from kingslayer.nemesis import scenarios
+from kingslayer.promises import member_situations, store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
 
@@ -16,7 +17,9 @@ from kingslayer.reports.results import SituationRow, Untested
 def situation_rows(result: SessionResult) -> dict[str, list[SituationRow]]:
     """Return the rows of each system on which a scenario ran. A session of an earlier release has none."""
     systems = {run.outcome.combination[0] for _, run in result.runs if run.is_scenario}
-    aimed_for = {situation.scenario for situation in ROWS}
+    aimed_for = {
+        situation.scenario for situation in ROWS if not scenarios.shipped(situation.scenario).facts.addresses_change
+    }
     records = [
         record for record in result.records if record.system in systems and aimed_for <= {*record.scope.scenarios}
     ]
@@ -26,8 +29,11 @@ def situation_rows(result: SessionResult) -> dict[str, list[SituationRow]]:
 def _of(record: SessionRecord) -> list[Situation]:
     """Return the situations of a system's store, and those of its replication unless its nodes have no state."""
     over_store = [row for row in store_situations.ROWS if row.scenario in record.scope.scenarios]
+    of_replicas = [row for row in ROWS if row.scenario in record.scope.scenarios]
     is_stateless = record.scope.families.get("power") == STATELESS
-    return over_store if over_store and is_stateless else [*over_store, *ROWS]
+    # Only the full suite has these.
+    of_members = [row for row in member_situations.ROWS if any(f"[{row.scenario}" in test.id for test in record.tests)]
+    return over_store if over_store and is_stateless else [*over_store, *of_replicas, *of_members]
 
 
 def unreached(result: SessionResult) -> list[Untested]:

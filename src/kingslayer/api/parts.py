@@ -284,6 +284,55 @@ class Endpoint(Protocol):
     probes: Probes
 
 
+# --- names and addresses ---------------------------------------------------------------------------------------------
+
+
+class Resolver(Protocol):
+    """What the names of the machines resolve to, on one node or for the clients. A node always knows its own name."""
+
+    async def mislead(self, names: Sequence[str], to: str) -> None:
+        """Let these names lead to the node `to`, wherever it moves. With "", they do not resolve."""
+
+    async def restore(self, names: Sequence[str]) -> None:
+        """Let these names lead to their own machines again."""
+
+    async def misled(self) -> Mapping[str, str]:
+        """Return the `to` of each name that is misled."""
+
+    async def look_up(self, names: Sequence[str]) -> Mapping[str, str]:
+        """Resolve names as a program would. One that does not resolve has the address ""."""
+
+
+class HeldAddress(msgspec.Struct, frozen=True):
+    """The address of a node.
+
+    Attributes:
+        addresses: the IP addresses that its kernel lists.
+        hardware: its Ethernet address.
+        history: each IP address that it has had since it was wiped, the present one last.
+    """
+
+    addresses: Sequence[str]
+    hardware: str
+    history: Sequence[str]
+
+
+class Address(Protocol):
+    """The IP address of a node, and what the node knows of the others' addresses."""
+
+    async def renumber(self, addresses: Mapping[str, str]) -> None:
+        """Give machines other addresses, by name. The names and the rules of active faults follow them."""
+
+    async def announce(self) -> None:
+        """Tell the network by ARP that this node has its address."""
+
+    async def held(self) -> HeldAddress:
+        """Return the node's address."""
+
+    async def find(self, ip: str) -> str:
+        """Return the Ethernet address to which this node sends the packets for `ip`; "" if it knows none yet."""
+
+
 # --- the server's clocks, time and memory ----------------------------------------------------------------------------
 
 
@@ -592,6 +641,8 @@ class Parts(Protocol):
     packets: Packets
     queries: Queries
     probes: Probes
+    resolver: Resolver
+    address: Address
     clock: Clock
     cpu: Cpu
     memory: Memory

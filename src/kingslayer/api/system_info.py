@@ -53,6 +53,8 @@ class SystemInfo:
         no_errors: promises that no request gets an error, such as status 500, before the first fault.
         stateless: whether the nodes keep all their state in a shared service. The suite then spares their disks.
         sparse_digests: whether nodes keep digests of few states only. A run may then be valid without comparing any.
+        addresses_change: whether nodes may return under other addresses. Only then do the suite and `--nemesis all`
+            have the faults `dns` and `move`.
         not_in_all: the families that `--nemesis all` leaves out, each with the reason.
         bugs: the values of the option `bug`, each with a line that describes the deliberate bug.
         bug_facets: for each of these bugs, the facets through which it can show. By default all can.
@@ -113,6 +115,7 @@ class SystemInfo:
     lease: LeaderLease | None = None
     children_may_crash: Sequence[str] = ()
     work: StatedWork = StatedWork()  # noqa: RUF009 - it is frozen
+    addresses_change: bool = False
 
     def drawn_small(self, seed: int) -> dict[str, str]:
         """Return one of the `small` values for each option. The draw for one option depends on no other option."""

@@ -26,6 +26,7 @@ class Effect(StrEnum):
         KILLS: the servers are down while the fault is active.
         PAUSES: the servers are stopped while the fault is active, and keep their memory.
         CUTS_LINKS: some nodes do not hear others.
+        CHANGES_NAMES: a name leads to another address, or to none. Servers may keep the old answer for a while.
         SKEWS_CLOCKS: servers see a wrong time.
         LOSES_SERVICE: servers lose a shared service, such as their database. They may stop, then or at a later query.
         LOSES_LEASE: a leader may lose its lease in a store, and may stop when it notices. The nemesis adds this effect.
@@ -45,6 +46,7 @@ class Effect(StrEnum):
     KILLS = "kills"
     PAUSES = "pauses"
     CUTS_LINKS = "cuts-links"
+    CHANGES_NAMES = "changes-names"
     SKEWS_CLOCKS = "skews-clocks"
     LOSES_SERVICE = "loses-service"
     LOSES_LEASE = "loses-lease"

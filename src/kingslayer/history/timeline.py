@@ -26,7 +26,7 @@ SERVICE_KILL: Final = "service-kill"
 
 _OF_EFFECTS: Final = {Effect.PAUSES: PAUSE, Effect.CUTS_LINKS: PARTITION}
 _OF_FAILPOINTS: Final = {"kill": KILL, "power": POWER, "tear": POWER}
-_DEPOSING: Final = (Effect.RESTARTS, Effect.PAUSES, Effect.CUTS_LINKS, Effect.HOLDS_THREADS)
+_DEPOSING: Final = (Effect.RESTARTS, Effect.PAUSES, Effect.CUTS_LINKS, Effect.CHANGES_NAMES, Effect.HOLDS_THREADS)
 
 
 class TimedFault(NamedTuple):

@@ -255,6 +255,25 @@ def crashes_in_writes(run: RunFacts) -> int:
     return sum(fault.has(Effect.RESTARTS) and not fault.has(Effect.FAILS_CALLS) for fault in run.of_kind("crash-point"))
 
 
+@situation(
+    "A node returns under a new address, after the others have served without its name",
+    scenario="pods-restart",
+    episode="",
+    family="move",
+    needs="`addresses_change = true`",
+)
+def returned_pods(run: RunFacts) -> int:
+    """The clients must go on after its return."""
+    count = 0
+    for move in run.of_kind("move"):
+        away_ns = move.active_ns or 0
+        meanwhile = [op for op in run.changes if away_ns <= op.begin_ns and op.end_ns <= (move.heal_ns or 0)]
+        names_gone = [fault for fault in run.of_kind("dns") if fault.nodes_hit(run.nodes) == move.nodes_hit(run.nodes)]
+        has_served = any(fault in names_gone for op in meanwhile for fault in run.active_at(op.end_ns))
+        count += has_served and bool(move.healed.get("restarted") and run.between(move.end_ns or 0, NEVER_COMPLETES))
+    return count
+
+
 ROWS: Final = (
     stale_leader_asked,
     leads_again,
@@ -268,6 +287,7 @@ ROWS: Final = (
     interrupted_changes,
     removed_nodes_running,
     crashes_in_writes,
+    returned_pods,
 )
 
 

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from kingslayer.checkers.every_run.availability import Availability
+from kingslayer.checkers.every_run.serving import healthy_periods
 from kingslayer.checkers.every_run.starvation import Starvation
 from kingslayer.history.op import FINAL, RUN
 from tests.checkers.histories import Did, fault, history, stall
@@ -83,6 +84,19 @@ def test_an_outage_that_breaks_no_promise_is_a_note():
 
 def test_a_cluster_gets_as_long_to_restart_as_it_took_to_boot():
     assert kinds(RESTART, *requests(OUTAGE), boot_s=20) == []
+
+
+def test_servers_may_keep_an_old_address_for_thirty_seconds():
+    effects = {"effects": ["restarts", "kills", "changes-names"]}
+    moved = [did._replace(value=did.value | effects, answer=did.answer | effects) for did in fault("move", 2, 3, NODES)]
+    assert kinds(moved, *requests(range(3, 34))) == []
+    assert kinds(moved, *requests(range(3, 60), until_s=70)) == ["outage"]
+
+
+@pytest.mark.parametrize(("nameless", "majorities"), [("n1", [["n2", "n3"]]), ("n2", [])])
+def test_a_majority_needs_no_name_of_a_dead_node(nameless, majorities):
+    parts = [fault("move", 2, 30, ["n1"]), fault("dns", 2, 30, [nameless], number=1), *requests(until_s=30)]
+    assert [period.majority for period in healthy_periods(history(parts), NODES)] == majorities
 
 
 def test_the_clock_stands_still_while_nobody_asks():

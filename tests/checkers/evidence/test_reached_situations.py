@@ -79,6 +79,12 @@ HISTORIES = {
     situations.removed_nodes_running.name: [
         fault("membership", 2, 5, runs_on=True, evidence={"states": {"n1": "running"}})
     ],
+    situations.returned_pods.name: [
+        fault("move", 2, 5, ["restarts", "kills"], {"restarted": ["n1"]}, nodes=["n1"]),
+        fault("dns", 2, 7, nodes=["n1"]),
+        asked("try_acquire", "l", "n2", 4),
+        asked("is_held", "l", "n1", 8),
+    ],
     situations.crashes_in_writes.name: [fault("crash-point", 2, 5, ["restarts"], hits={"n1": {}})],
 }
 

@@ -30,6 +30,7 @@ TOGETHER = (
     {"partition": NODES, "clock": NODES, "freeze": NODES, "access": NODES, "pause": NODES},
     {"packets": NODES, "kill": ["n1"], "power": ["n2"], "disk": ["n3"]},
     {"process": NODES},
+    {"dns": NODES, "move": NODES},
     {"membership": NODES},
     {"damage": NODES},
 )
@@ -65,7 +66,10 @@ def run_with(faults: Mapping[str, list[str]], backend: str, folder: Path) -> Ite
         step["params"] |= LASTING.get(step["kind"], {})
     (folder / "schedule.json").write_text(json.dumps({"steps": steps}))
     system = "etcd" if {"function-point", "oversleep"} & {*faults} else "coordinator"  # these need a Go server
-    words = [system, "--nodes", "3", "--backend", backend, "--rate", "100", "--time-limit", str(END_S + 10)]
+    options = []
+    if "move" in faults:
+        system, options = "etcd", ["--option", "by_name=on"]
+    words = [system, *options, "--nodes", "3", "--backend", backend, "--rate", "100", "--time-limit", str(END_S + 10)]
     argv = [sys.executable, "-c", COMMAND, "run", *words, "--schedule", "schedule.json"]
     with (folder / "said").open("wb") as said:
         run = subprocess.Popen(argv, cwd=folder, env=environment(folder, system), stdout=said, stderr=said)

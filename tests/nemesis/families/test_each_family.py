@@ -26,6 +26,7 @@ PARAMS = {
     "damage": N2 | {"how": "flip", "files": "log", "share": 0.5},
     "delay-answer": N2 | {"delay_ms": 50},
     "disk": N2 | {"trouble": "full"},
+    "dns": N2 | {"to": "n3"},
     "freeze": {"target": "one", "first": 0},
     "function-point": AT_A_POINT | {"action": "delay", "pattern": r"\(\*raftNode\)\.tick$", "within_s": 12},
     "grow": {"mib": 0.2},
@@ -35,6 +36,7 @@ PARAMS = {
     "lose-answer": N2,
     "lose-request": N2,
     "membership": N2,
+    "move": N2,
     # A timer calls these functions even without clients. Tracing all functions can depose a leader on a busy machine.
     "oversleep": LEADER | {"pattern": r"\(\*raft\)\.tick", "within_s": 3},
     "packets": ORDER | {"shape": "one", "delay_ms": 20},
@@ -50,7 +52,8 @@ PARAMS = {
 LIMITS_S = {"lag": 12}
 """The coordinator catches up with its usual calls, which a lag hits only in the last quarter of its wait."""
 ON_ETCD = {"admin": "etcd", "function-point": "etcd", "oversleep": "etcd", "upgrade": "etcd:3.4.23 --upgrade-to 3.5.16"}
-"""The coordinator has no such operations, is no Go program, and has one version. etcd may get any verdict here."""
+ON_ETCD |= dict.fromkeys(("dns", "move"), "etcd --option by_name=on")
+"""The coordinator has no such operations or names, is no Go program, and has one version. etcd may get any verdict."""
 
 
 def test_every_family_has_a_schedule() -> None:

@@ -10,7 +10,7 @@ import asyncio
 import os
 import sys
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NamedTuple, cast
 
@@ -67,6 +67,7 @@ class _Child:
         self._setting = setting
         system = make_system(setting.system, setting.version, setting.options)
         _tell_nodes(system, setting)
+        self._system = system
         self._system_facets = system.facets
         self._channel = channel
         self._facets: dict[int, Any] = {ALIVE: _Alive()}
@@ -84,6 +85,13 @@ class _Child:
             self._closing.add(task)  # the event loop keeps only a weak reference
             task.add_done_callback(self._closed)
 
+    def _follow(self, addresses: Mapping[str, str]) -> None:
+        """Note the addresses of the nodes that have moved."""
+        nodes = {name: replace(node, ip=addresses.get(name, node.ip)) for name, node in self._setting.nodes.items()}
+        if nodes != self._setting.nodes:
+            self._setting = self._setting._replace(nodes=nodes)
+            _tell_nodes(self._system, self._setting)
+
     def _closed(self, task: asyncio.Task[None]) -> None:
         self._closing.discard(task)
         if not task.cancelled():
@@ -93,7 +101,8 @@ class _Child:
         """Execute a requested client method, and return its result. Items of an async iterator are streamed back."""
         # A client's first call also creates it. Its arguments say which kind of client, and for which node.
         if ask.method == "open":
-            name, node = ask.args
+            name, node, addresses = ask.args
+            self._follow(addresses)
             make = facet_factory(self._system_facets, name)
             assert make is not None, "the session has checked the name"
             facet = make(cast(Node, self._setting.nodes[node]), self._setting.options)

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator, Mapping, Sequence
 from subprocess import PIPE
 from typing import Any, Final
 
 from kingslayer.api.errors import ClusterError, Indefinite
 from kingslayer.api.protocols import Node
 from kingslayer.checkers.words import how_ended
+from kingslayer.clusters.backends.client_names import files_for_clients
 from kingslayer.clusters.processes.channel import Caller
 from kingslayer.clusters.processes.frames import (
     ALIVE,
@@ -65,7 +66,7 @@ class ClientHost:
         Raises:
             ClusterError: the process does not answer.
         """
-        command = Supervised(COMMAND)
+        command = Supervised(COMMAND, etc=files_for_clients())
         try:
             process = await command.spawn(asyncio.create_subprocess_exec, stdin=PIPE, stdout=PIPE)
         except BaseException:
@@ -131,15 +132,16 @@ class ClientHost:
 class HostedFacet:
     """A proxy that forwards method calls to a client in a subprocess."""
 
-    def __init__(self, host: ClientHost, name: str, node: str) -> None:
+    def __init__(self, host: ClientHost, name: str, node: str, addresses: Mapping[str, str]) -> None:
         self._host = host
         self._facet = host.channel.next_number()
         self._name = name
         self._node = node
+        self._addresses = addresses
 
     async def open(self) -> None:
         """Create the real client in its subprocess, and open it."""
-        await _Pending(self._host, self._facet, "open", (self._name, self._node))
+        await _Pending(self._host, self._facet, "open", (self._name, self._node, dict(self._addresses)))
 
     async def close(self) -> None:
         """Ask the subprocess to close the real client. Do not wait, because the subprocess may be frozen."""
@@ -224,9 +226,12 @@ class Hosts:
             if isinstance(result, BaseException):
                 raise result
 
-    def facet(self, name: str, node: str) -> HostedFacet:
-        """Return a proxy for a new, unopened client of `node`, hosted in the next process in round-robin order."""
-        return HostedFacet(next(self._round_robin), name, node)
+    def facet(self, name: str, node: str, addresses: Mapping[str, str] = {}) -> HostedFacet:
+        """Return a proxy for a new, unopened client of `node`, hosted in the next process in round-robin order.
+
+        `addresses` are the present ones of the nodes, which may have moved since the start.
+        """
+        return HostedFacet(next(self._round_robin), name, node, addresses)
 
     async def end(self) -> None:
         """Kill all processes."""

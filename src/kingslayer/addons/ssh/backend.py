@@ -76,6 +76,7 @@ class SshBackend(RemoteBackend, HasHosts):
             part: "; ".join(f"{reason} on {', '.join(names)}" for reason, names in hosts_by_reason.items())
             for part, hosts_by_reason in reasons.items()
         }
+        self.lacks |= dict.fromkeys(("resolver", "address"), "hosts over SSH keep their own names and addresses")
         return None
 
     def enter(self) -> None:

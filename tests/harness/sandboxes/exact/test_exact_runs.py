@@ -45,6 +45,7 @@ FAULTS = {
         "etcd --nodes 1 --client-processes 2 --interval 0.8 --time-limit 7"
     ),
     "crash-point,function-point,lag": "etcd --option settings=small --interval 2 --time-limit 8",
+    "dns,move": "etcd --option by_name=on --interval 2 --time-limit 6",
     "grow": "etcd --nodes 1 --interval 2 --time-limit 4",
     "oversleep,idle": "etcd --interval 4 --time-limit 10",
     "rolling-restart,upgrade": "etcd:3.5.16 --upgrade-to 3.5.30 --interval 3 --time-limit 8",

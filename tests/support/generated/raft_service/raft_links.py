@@ -2,8 +2,10 @@
 
 import asyncio
 import json
+import socket
 from collections import defaultdict
 from contextlib import closing, suppress
+from functools import cache
 
 PORT = 7001
 LINE_BYTES_MAX = 1 << 28
@@ -16,8 +18,9 @@ def send(writer, message):
 class Links:
     """Sends each call at most once, and reuses idle connections."""
 
-    def __init__(self):
+    def __init__(self, *, resolves_once=False):
         self.idle = defaultdict(list)
+        self.host_of = cache(socket.gethostbyname) if resolves_once else str
 
     async def call(self, peer, message, timeout_s):
         """Return the peer's answer, or None if there is none."""
@@ -26,7 +29,7 @@ class Links:
         try:
             async with asyncio.timeout(timeout_s):
                 if writer is None:
-                    reader, writer = await asyncio.open_connection(peer, PORT, limit=LINE_BYTES_MAX)
+                    reader, writer = await asyncio.open_connection(self.host_of(peer), PORT, limit=LINE_BYTES_MAX)
                 send(writer, message)
                 answer = json.loads(await reader.readuntil())
         except (OSError, EOFError):
