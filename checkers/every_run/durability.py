@@ -15,6 +15,7 @@ from kingslayer.history import checks
 from kingslayer.history.effects import Effect
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import CANARY, Op
+from kingslayer.history.restores import eras_in
 from kingslayer.history.timeline import POWER, TimedFault
 from kingslayer.history.verdict import Verdict
 from kingslayer.promises import cluster
@@ -97,6 +98,9 @@ class Durability:
             for op, reading in events
             if reading.state != "stored" and str(op.key) in stored
         ]
+        # A backup may be older than a canary.
+        eras = eras_in(history.non_client_events)
+        read_backs = [back for back in read_backs if any(era.has((back.stored, back.read)) for era in eras)]
 
         lost = [
             _lost(store, read, reading, history)

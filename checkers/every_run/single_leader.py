@@ -17,6 +17,7 @@ from kingslayer.history import checks
 from kingslayer.history.history import History
 from kingslayer.history.leaders import Status, of_logs, of_nodes, statuses
 from kingslayer.history.op import ENDED, freeze
+from kingslayer.history.restores import eras_in
 from kingslayer.history.verdict import Verdict
 
 
@@ -36,7 +37,7 @@ class SingleLeader:
     and answer. A term keeps its leader for ever, so these moments need not be compared. A term went back only if the
     second question was asked after the first answer. The table of excuses covers a restart between them. But a node
     stores a term before it asks others for their votes, so only the loss of its data excuses a term below one that it
-    has led.
+    has led. A restore from a backup may begin the terms anew, so each era is compared only with itself.
 
     Args:
         are_atomic: all statuses are atomic, even if they do not say so.
@@ -64,9 +65,13 @@ class SingleLeader:
 
         # Logs are never compared with statuses, which may count terms in another way.
         logged_leaders = of_logs(history)
-        double_leaders = [*two_in_one_term(of_nodes(atomic_statuses))]
-        if not double_leaders:
-            double_leaders = [*two_in_one_term(logged_leaders)]
+        double_leaders: list[Finding] = []
+        lower_terms: list[Symptom] = []
+        for era in eras_in(history.non_client_events):
+            reported = [status for status in atomic_statuses if era.has(status.events)]
+            logged = [sighting for sighting in logged_leaders if era.has(sighting.events)]
+            double_leaders += [*two_in_one_term(of_nodes(reported))] or two_in_one_term(logged)
+            lower_terms += _went_back(reported)
 
         # With a count of 0, `passed` makes the verdict unknown: statuses were expected, and none came.
         if atomic_statuses or (self._is_expected and not answers):
@@ -76,7 +81,7 @@ class SingleLeader:
             has_unused_terms = False
         else:
             check = checks.not_applicable(self.name, "the nodes report no atomic status with a term")
-        went_back = (symptom for symptom in _went_back(atomic_statuses) if not _is_of_new_process(history, symptom))
+        went_back = (symptom for symptom in lower_terms if not _is_of_new_process(history, symptom))
         notes = (reason,) if has_unused_terms else ()
         return judged(self.name, history, went_back, found=double_leaders, others=[check], reasons=notes)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -15,6 +15,7 @@ from kingslayer.history.evidence import ALL, Evidence
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import History
 from kingslayer.history.op import CANARY
+from kingslayer.history.restores import eras_between, restores_in
 from kingslayer.primitives.registry import every
 from kingslayer.reports.phrases import did
 from kingslayer.units import SECOND_NS
@@ -37,7 +38,7 @@ def evidence_of(
     """Return the evidence for the promises with these names, by promise and fault family."""
     evidence: dict[str, dict[str, Evidence]] = {}
     run = JudgedRun(history, checkers, promised)
-    counts = tally(history, _pieces(run))
+    counts = tally(history, _within_eras(_pieces(run), history))
     for (promise, fault), count in counts.items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
@@ -64,6 +65,21 @@ def _pieces(run: JudgedRun) -> Iterator[Pieces]:
     if single_pieces:
         yield from in_columns(run.history, single_pieces)
     yield data.of_canaries(run.history)
+
+
+def _within_eras(found: Iterable[Pieces], history: History) -> Iterator[Pieces]:
+    """Leave out the pieces that span a restore from a backup, which would have allowed the opposite answer."""
+    restores = restores_in(history.non_client_events)
+    if not restores:
+        yield from found
+        return
+
+    indexes = np.array([op.index for op in history.events])
+    for pieces in found:
+        kept = np.zeros(len(pieces.given), np.bool_)
+        for era in eras_between(restores):
+            kept |= (era.after < indexes[np.minimum(pieces.made, pieces.asked)]) & (indexes[pieces.given] < era.before)
+        yield Pieces._make(column[kept] if isinstance(column, np.ndarray) else column for column in pieces)
 
 
 def _with_example(history: History, count: Count) -> Evidence:

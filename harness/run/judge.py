@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -19,6 +20,7 @@ from kingslayer.checkers.by_contract import checked_by_contract
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
+from kingslayer.checkers.restores import checked_by_era
 from kingslayer.checkers.ttl_limit import with_ttl_limit
 from kingslayer.contract.freedoms import freedoms_of, under_contract
 from kingslayer.contract.terms import Contract
@@ -30,7 +32,7 @@ from kingslayer.harness.run.signals.deadline import unlimited
 from kingslayer.history.causes import Problem
 from kingslayer.history.history import History
 from kingslayer.history.lines import without_collections
-from kingslayer.history.verdict import Anomaly, Seconds, Summary
+from kingslayer.history.verdict import Anomaly, Seconds, Summary, Verdict
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
@@ -123,7 +125,7 @@ def judge(
     start = time.perf_counter()
     history = under_contract(history, design)
     checked = check_all(
-        checkers, history, warn, store, of_run=of_run, by_contract=checked_by_contract, is_of_nodes=_is_of_nodes
+        checkers, history, warn, store, of_run=of_run, by_contract=_checked_as_declared, is_of_nodes=_is_of_nodes
     )
     check_s = time.perf_counter() - start
     took_s = parse_s + check_s
@@ -165,6 +167,11 @@ def judge(
     from kingslayer.harness.annotators.withdrawals import with_contract
 
     return with_contract(summary, freedoms_of(history))
+
+
+def _checked_as_declared(name: str, check: Callable[[History], Verdict], history: History) -> Verdict:
+    """Run a check under the freedoms that the user has declared: those of the contract, and the test's restores."""
+    return checked_by_contract(name, partial(checked_by_era, name, check), history)
 
 
 def _with_circumstances(checked: Checked, history: History, checkers: Sequence[Checker]) -> tuple[Anomaly, ...]:

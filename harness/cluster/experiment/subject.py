@@ -65,6 +65,11 @@ class ExperimentSubject(ClusterSubject):
         moves_holders = can_move_holders(self.cluster.system, self.config, self.workload)
         return Memory(self.workload, self._features or FULL, moves_holders, self.config.options.get("keys") == "1")
 
+    async def compare_replicas_anew(self) -> None:
+        """Compare the replicas with nothing that they had before."""
+        assert self._replicas is not None
+        await self._replicas.begin_anew()
+
     def facets_at(self, node: str) -> list[Facet]:
         """Return new clients of the system for a node, one for each facet of the workload."""
         return self._facets_of(self.workload, node)

@@ -94,6 +94,11 @@ class ReplicaLogs:
         if self._cluster.info.leader_lines:
             self._record_elections(texts)
 
+    def forget(self) -> None:
+        """Compare later lines with no earlier ones, because a restore may use the same indexes and terms again."""
+        self._digests.clear()
+        self._leaders.clear()
+
     def _record_elections(self, texts: list[tuple[str, str]]) -> None:
         """Record each election once, however many nodes log it. Lines without a term are ignored."""
         for line in self._logs.leaders_in(texts):
