@@ -382,6 +382,8 @@ class AtPoint:
 
     Attributes:
         hits: by node, the failpoint at which the fault fired, and the action taken there.
+        is_armed: the failpoints of all targets were armed, so a request that is sent now can reach them.
+        is_called_off: set it to end the wait for a hit.
     """
 
     def __init__(
@@ -408,6 +410,8 @@ class AtPoint:
         self._waits_s: dict[str, float] = {}  # the extended timeouts for sites of periodic work
         self._has_waited_in_vain = False  # for the targets to serve
         self.hits: dict[str, Hit] = {}
+        self.is_armed = False
+        self.is_called_off = False
 
     async def inject(self) -> dict[str, Any]:
         """Wait until a server reaches the failpoint and the fault's action is complete.
@@ -493,7 +497,8 @@ class AtPoint:
             failpoint = "a failpoint"
         if self._action == "tear":
             failpoint += " with a write that can be torn"
-        return f"{', '.join(params.nodes)} did not reach {failpoint} within {params.within_s:g} s"
+        when = "before the test ended the wait" if self.is_called_off else f"within {params.within_s:g} s"
+        return f"{', '.join(params.nodes)} did not reach {failpoint} {when}"
 
     async def verify(self) -> dict[str, Any]:
         """Check that the killed servers are dead. Each node has already measured how long its thread was suspended."""
@@ -617,7 +622,9 @@ class AtPoint:
             if start_s is None:  # begin the restart or admin action only after arming, or it could slip past
                 await self._begin_work(visits)
                 start_s = loop.time()
-            while not await self._collect_hits() and loop.time() < start_s + stage.until * params.within_s:
+                self.is_armed = True
+            end_s = start_s + stage.until * params.within_s
+            while not await self._collect_hits() and loop.time() < end_s and not self.is_called_off:
                 await asyncio.sleep(PAUSE_S)
             if self.hits:
                 break

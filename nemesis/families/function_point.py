@@ -20,6 +20,7 @@ from kingslayer.api.protocols import Cluster
 from kingslayer.history.effects import Effect
 from kingslayer.nemesis.family import Family, log_uniform
 from kingslayer.nemesis.points import (
+    ANY_SITE,
     HOLD_MS_MAX,
     INTERVAL_S,
     WHY_NOT_IN_ALL,
@@ -57,8 +58,13 @@ class FunctionPointParams(PointParams, frozen=True, kw_only=True):
             )
 
     def watched(self) -> str:
-        """Return the regular expression for the functions to trace: only `site`, if that is set."""
-        return f"^{re.escape(self.site)}$" if self.site else self.pattern
+        """Return the regular expression for the functions to trace: only `site`, if that names one."""
+        return f"^{re.escape(self.named_site)}$" if self.named_site else self.pattern
+
+    @property
+    def named_site(self) -> str:
+        """The function that `site` names; "" if any will do."""
+        return "" if self.site == ANY_SITE else self.site
 
 
 def choose(random: Random, nodes: Sequence[str]) -> FunctionPointParams:
@@ -86,7 +92,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
     name = cluster.system.name
     # All nodes start with the same program, so one is enough.
     node = next(iter(cluster.nodes.values()))
-    as_written = {params.watched(): params.site or params.pattern for params in faults}
+    as_written = {params.watched(): params.named_site or params.pattern for params in faults}
     for pattern, written in as_written.items():
         count = await node.function_points.count(pattern)
         if count is None:

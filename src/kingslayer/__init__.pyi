@@ -75,7 +75,10 @@ from kingslayer.checkers import checker_for as checker_for
 from kingslayer.clusters.packages.server_files import ServerFiles as ServerFiles
 from kingslayer.harness.cluster.experiment.api import ActiveFault as ActiveFault
 from kingslayer.harness.cluster.experiment.api import Experiment as Experiment
-from kingslayer.harness.cluster.experiment.api import TimedOut as TimedOut
+from kingslayer.harness.cluster.experiment.failpoints import ArmedFault as ArmedFault
+from kingslayer.harness.cluster.experiment.operator import OperatorStep as OperatorStep
+from kingslayer.harness.cluster.experiment.operator import Removal as Removal
+from kingslayer.harness.cluster.experiment.operator import TimedOut as TimedOut
 from kingslayer.harness.cluster.experiment.pending import Pending as Pending
 from kingslayer.harness.cluster.registry import find_system as find_system
 from kingslayer.harness.cluster.standing import StandingCluster as StandingCluster

@@ -115,6 +115,7 @@ class DirectedRun:
                     wait(self._stop(error))
                 else:
                     self.note(error)
+                    experiment._call_off_failpoints()
                     self._end(experiment, wait)
                 raise
             self._end(experiment, wait)

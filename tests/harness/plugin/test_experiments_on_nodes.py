@@ -104,6 +104,57 @@ def test_later(cluster):
     pass
 """
 
+ARMED = """
+import pytest
+
+
+def put(run, key):
+    return run.client("n1", timeout_s=20).write(key, 1)
+
+
+def test_struck(experiment):
+    with experiment("register") as run:
+        with run.arm("crash-point", "n1", pattern="door", action="kill", within_s=600) as armed:
+            assert put(run, "gate")
+            assert not put(run, "door")
+            assert armed.wait().evidence["states"]["n1"].endswith("dead")
+        run.eventually(lambda: put(run, "door"))
+
+
+def test_missed(experiment):
+    with experiment("register") as run:
+        run.arm("crash-point", "n1", pattern="door", action="kill", within_s=0.1)
+
+
+@pytest.mark.xfail(raises=KeyError)
+def test_called_off(experiment):
+    with experiment("register") as run, run.arm("crash-point", "n1", pattern="door", action="kill", within_s=600):
+        raise KeyError
+"""
+
+SERVER_WITH_FILES = """
+import os, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        file = Path(os.path.basename(self.path))
+        if self.command == "PUT":
+            file.with_suffix(".new").write_bytes(self.rfile.read(int(self.headers["Content-Length"])))
+            file.with_suffix(".new").replace(file)
+        self.send_response(200 if file.exists() else 404)
+        self.end_headers()
+        self.wfile.write(file.read_bytes() if file.exists() else b"{}")
+
+    do_PUT = do_GET
+
+
+HTTPServer.handle_error = lambda *_: None
+HTTPServer((sys.argv[1], 7000), Handler).serve_forever()
+"""
+
 
 def summaries(folder):
     runs = [RunFolder(path.parent) for path in sorted(folder.glob("store/*/2*/verdict.json"))]
@@ -133,6 +184,18 @@ def test_a_described_system_with_its_own_primitive_survives_a_tests_exception(tm
         "test_permits[restart-loses-permits]": "invalid",
     }, done.stdout
     assert "KeyError: 'mine'" in done.stdout
+
+
+@pytest.mark.netns
+def test_the_request_after_arming_reaches_the_failpoint_and_a_miss_is_no_pass(tmp_path):
+    (tmp_path / "server.py").write_text(SERVER_WITH_FILES)
+    (tmp_path / "kingslayer.toml").write_text(PANICKING_DESCRIPTION)
+    (tmp_path / "test_it.py").write_text(ARMED)
+    done = run_pytest(tmp_path, "--cluster=1", "--cluster-backend=netns", "test_it.py")
+
+    verdicts = {test: summary.verdict for test, summary in summaries(tmp_path).items()}
+    assert verdicts == {"test_struck": "valid", "test_missed": "error", "test_called_off": "error"}, done.stdout
+    assert gives(done.stdout, "1 failed", "1 passed", "1 xfailed"), done.stdout
 
 
 @pytest.mark.netns
