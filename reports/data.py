@@ -29,6 +29,7 @@ from kingslayer.reports.lanes import Lane, Mark, lanes
 from kingslayer.reports.logs import Line, Logs, merge
 from kingslayer.reports.messages import Diagram, draw_messages, figures
 from kingslayer.reports.series import Series, series
+from kingslayer.reports.steps import StepView, steps
 from kingslayer.reports.terms import LeaderTerm, terms
 from kingslayer.reports.vocabulary import Vocabulary, has_only_polls, vocabulary
 from kingslayer.text.time_format import TimeUnit
@@ -119,6 +120,7 @@ class ReportData:
     anomalies: tuple[AnomalyView, ...]
     series: Series
     latency_caption: str
+    steps: tuple[StepView, ...]
     lanes: tuple[Lane, ...]
     applied: Applied | None
     clocks: tuple[Offsets, ...]
@@ -180,6 +182,7 @@ def build(
         anomalies=anomaly_views,
         series=plots,
         latency_caption=_latency_caption(plots),
+        steps=steps(plotted),
         lanes=lanes(plotted, nodes, faults_of(plotted), alarms),
         applied=applied(plotted, summary.anomalies),
         clocks=offsets(plotted, nodes, round(plots.duration_s * SECOND_NS)),

@@ -16,6 +16,7 @@ from kingslayer.reports.foreign_faults import faults_of
 from kingslayer.reports.logs import Logs
 from kingslayer.reports.pages import page
 from kingslayer.reports.plots import band, figures
+from kingslayer.reports.steps import ROWS_MAX
 from kingslayer.units import SECOND_NS
 
 
@@ -57,6 +58,7 @@ def render(
         data=data,
         groups=groups(data.anomalies, data.nouns.of_workers),
         scene=scene,
+        steps=data.steps[-ROWS_MAX:],
         operations=excerpt.of_operations(data.plotted, summary.anomalies),
         logs=excerpt.of_logs(data.logs, data.anomalies),
     )

@@ -11,9 +11,13 @@ from msgspec.structs import replace
 
 from kingslayer.history.history import FaultWindow, History
 from kingslayer.history.op import ENDED, STATUS, Op
+from kingslayer.history.roster import OPERATE, Span
 from kingslayer.units import SECOND_NS
 
 SILENT: Final = "no answer"
+DOWN: Final = "down on purpose"
+NO_MEMBER: Final = "no member"
+CHANGING: Final = "joins or leaves"
 
 _STATUS_VALID_NS: Final = 3 * SECOND_NS
 """How long a status counts if no other follows. Nodes are asked several times per second."""
@@ -42,13 +46,23 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
+class Absence:
+    """A time in which a node was not meant to be a running member. `end_ns` is None if that lasted until the end."""
+
+    start_ns: int
+    end_ns: int | None
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
 class Lane:
-    """One node: its segments, the faults that hit it, and its marks."""
+    """One node: its segments, the faults that hit it, its marks, and its absences."""
 
     node: str
     segments: tuple[Segment, ...]
     faults: tuple[FaultWindow, ...]
     marks: tuple[Mark, ...] = ()
+    absences: tuple[Absence, ...] = ()
 
 
 def lanes(
@@ -71,11 +85,23 @@ def lanes(
         else:
             answers.setdefault(op.node, []).append(op)
 
-    faults_by_node = {node: tuple(fault for fault in faults if node in fault.nodes_hit(answers)) for node in answers}
+    drawn_faults = [fault for fault in faults if fault.kind != OPERATE]  # an operator's steps have their own lane
+    spans = [*history.roster.spans()]
     return tuple(
-        Lane(node, _segments(statuses), faults_by_node[node], tuple(mark for mark in marks if mark.node == node))
+        Lane(
+            node,
+            _segments(statuses),
+            tuple(fault for fault in drawn_faults if node in fault.nodes_hit(answers)),
+            tuple(mark for mark in marks if mark.node == node),
+            tuple(_absence(span) for span in spans if span.node == node),
+        )
         for node, statuses in answers.items()
     )
+
+
+def _absence(span: Span) -> Absence:
+    why_by_membership = {True: DOWN, False: NO_MEMBER, None: CHANGING}
+    return Absence(span.begin_ns, span.end_ns, why_by_membership[span.state.is_member])
 
 
 def _ends(history: History) -> Iterator[Mark]:

@@ -91,4 +91,7 @@ def _shape(line: Line) -> str:
 
 def _quote(line: Line, *, names_key: bool) -> LogQuote:
     time = f"{line.time_s:.3f}" if line.is_stamped else ""
-    return LogQuote(time, line.node, words.cut(f"{line.text} {line.fields}".strip(), _CHARS_MAX), names_key)
+    # The text has the cause, so only the other fields are cut.
+    whole = f"{line.text} {line.fields}".strip()
+    text = line.text if len(line.text) >= _CHARS_MAX else words.cut(whole, _CHARS_MAX)
+    return LogQuote(time, line.node, text, names_key)

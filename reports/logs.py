@@ -34,6 +34,8 @@ _KEYS: Final = (
     ("ts", "time", "timestamp", "@timestamp"),
 )
 """What logging libraries call the message, the level and the time of a line in JSON."""
+_CAUSES: Final = ("error", "err", "error.message", "exception", "cause", "reason")
+"""The fields that say why something has happened. They often come last, so they are moved to the message."""
 _MILLISECONDS_MAX: Final = 1e14
 """A time that is a number counts seconds since 1970, or milliseconds if it is too large for that."""
 
@@ -45,7 +47,7 @@ class Line(NamedTuple):
         time_s: since the start of the run; negative while the cluster boots.
         is_stamped: the line has a time of its own, or that of its arrival. Otherwise it has that of the line before it.
         node: the node that wrote it.
-        text: without its time. Of a line in JSON, its level and its message.
+        text: without its time. Of a line in JSON, its level, its message and its cause.
         fields: the rest of a line in JSON, which pages fold.
     """
 
@@ -72,7 +74,7 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
     """Yield the lines of one log. A time far outside of the run comes from a wrong clock, and is ignored."""
     dated = zip_longest(text.split("\n"), text.times_ns if isinstance(text, DatedLog) else ())
     lines = [(line, arrived_ns) for line, arrived_ns in dated if line.strip()]
-    parsed = [_of_json(line) or (*_split_timestamp(line[: 2 * _LINE_CHARS_MAX]), "") for line, _ in lines]
+    parsed = [_of_json(line) or (*_split_timestamp(line), "") for line, _ in lines]
     stamps_s = [stamp_s - epoch_s for stamp_s, *_ in parsed if stamp_s is not None] or [0.0]
 
     def fits(time_s: float) -> bool:
@@ -91,16 +93,17 @@ def _lines(node: str, text: str, epoch_s: float, duration_s: float) -> Iterator[
             arrived_s = arrived_ns / SECOND_NS
             line_s = min(line_s, arrived_s) if fits(line_s) else arrived_s
         time_s = line_s if fits(line_s) else time_s
-        text = words.cut(message, _LINE_CHARS_MAX)
+        text = words.cut_middle(message, _LINE_CHARS_MAX)
         yield Line(round(time_s, 6), fits(line_s), node, text, words.cut(fields, max(_LINE_CHARS_MAX - len(text), 100)))
 
 
 def _of_json(line: str) -> tuple[float | None, str, str] | None:
-    """Return the time of a line in JSON, its level and message, and its other fields; None for any other line."""
+    """Return the time of a line in JSON, its level, message and cause, and its other fields; else None."""
     try:
         fields = msgspec.json.decode(line, type=dict[str, Any]) if line.startswith("{") else {}
         message, level, stamp = (next((fields.pop(key) for key in keys if key in fields), None) for keys in _KEYS)
-        other_fields = " ".join(f"{name}={msgspec.json.encode(item).decode()}" for name, item in fields.items())
+        cause = _as_text({name: fields.pop(name) for name in _CAUSES if name in fields})
+        other_fields = _as_text(fields)
     except (ValueError, RecursionError, msgspec.DecodeError):
         return None
     if not isinstance(message, str):
@@ -110,7 +113,12 @@ def _of_json(line: str) -> tuple[float | None, str, str] | None:
     if isinstance(stamp, int | float) and 0 < stamp < _MILLISECONDS_MAX:
         is_in_ms = stamp > _MILLISECONDS_MAX / 1000
         stamp_s = stamp / 1000 if is_in_ms else stamp
-    return stamp_s, f"{level.upper()} {message}" if isinstance(level, str) else message, other_fields
+    parts = (level.upper() if isinstance(level, str) else "", message, cause)
+    return stamp_s, " ".join(filter(None, parts)), other_fields
+
+
+def _as_text(fields: Mapping[str, Any]) -> str:
+    return " ".join(f"{name}={msgspec.json.encode(item).decode()}" for name, item in fields.items())
 
 
 def _split_timestamp(line: str) -> tuple[float | None, str]:

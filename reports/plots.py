@@ -11,19 +11,24 @@ import numpy as np
 from numpy.typing import NDArray
 
 from kingslayer.history.history import FaultWindow
+from kingslayer.history.roster import OPERATE
 from kingslayer.reports import words
 from kingslayer.reports.applied import Applied
 from kingslayer.reports.clocks import Offsets, height
 from kingslayer.reports.data import TINTS, FaultView, ReportData
 from kingslayer.reports.faults import fault_text
-from kingslayer.reports.lanes import SILENT, Lane, Segment
+from kingslayer.reports.lanes import CHANGING, DOWN, NO_MEMBER, SILENT, Lane, Segment
 from kingslayer.reports.series import OUTCOMES, Series
+from kingslayer.reports.steps import StepView
 from kingslayer.units import SECOND_NS
 
 _SHADES: Final = 4
 _ROLES: Final = ("leader", "follower", "candidate", "learner", SILENT)
 _LANE_PX: Final = 30
 _TRACKS_MAX: Final = 3
+_STEP_PX: Final = 22
+_ABSENCE_COLOURS: Final = {DOWN: "down", NO_MEMBER: "outside", CHANGING: "role-3"}
+_STEP_COLOURS: Final = {"done": "role-0", "failed": "fail", "unfinished": "info-bar"}
 
 
 class Layer(msgspec.Struct, frozen=True):
@@ -56,7 +61,9 @@ class Figure(msgspec.Struct, frozen=True):
 def figures(data: ReportData) -> dict[str, Figure]:
     """Return the figures by the id of their place in the page. Figures without data are left out."""
     drawn = {}
-    if any(lane.segments or lane.faults or lane.marks for lane in data.lanes):
+    if data.steps:
+        drawn["steps"] = steps(data.steps, data.series.duration_s)
+    if any(lane.segments or lane.faults or lane.marks or lane.absences for lane in data.lanes):
         drawn["lanes"] = lanes(data.lanes, data.series.duration_s, data.faults)
     if data.applied:
         drawn["applied"] = applied(data.applied)
@@ -71,7 +78,8 @@ def figures(data: ReportData) -> dict[str, Figure]:
 def band(fault: FaultWindow, tint: int, duration_s: float) -> tuple[float, float, str, int]:
     """Return the shaded area behind all plots that stands for a fault: start and end in s, name, and colour."""
     end_s = duration_s if fault.end_ns is None else _s(fault.end_ns)
-    return _s(fault.inject_ns), end_s, f"#{fault.fault} {words.cut(fault.kind, 24)}", tint
+    name = str(fault.params.get("step")) if fault.kind == OPERATE else fault.kind
+    return _s(fault.inject_ns), end_s, f"#{fault.fault} {words.cut(name, 24)}", tint
 
 
 def rate(series: Series) -> Figure:
@@ -114,15 +122,37 @@ def latency(series: Series) -> Figure:
     return Figure(190, low, high, ticks, layers)
 
 
+def steps(rows: Sequence[StepView], duration_s: float) -> Figure:
+    """Return the plot of the steps, with one row for each method. Most steps are too short to carry their names."""
+    methods = [*dict.fromkeys(step.method for step in rows)]
+    boxes: dict[str, list[Sequence[Any]]] = {}
+    for step in rows:
+        row = methods.index(step.method)
+        # A step of a few milliseconds must still be seen.
+        end_s = duration_s if step.end_ns is None else max(_s(step.end_ns), _s(step.begin_ns) + duration_s / 300)
+        hover = words.cut_middle(": ".join(filter(None, (step.label, step.text, step.error))), 300)
+        boxes.setdefault(step.status, []).append((_s(step.begin_ns), row - 0.4, end_s, row + 0.4, step.nodes, hover))
+
+    layers = [Layer("boxes", status, _STEP_COLOURS[status], marks) for status, marks in boxes.items()]
+    ticks = [(row, words.cut(method, 12)) for row, method in enumerate(methods)]
+    return Figure(_STEP_PX * len(methods), len(methods) - 0.5, -0.5, ticks, layers)
+
+
 def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) -> Figure:
     """Return the plot of the nodes: role and term as a coloured bar, faults as thin lines below, marks as crosses."""
     boxes: dict[tuple[str, str], list[Sequence[Any]]] = {}
+    absences: dict[str, list[Sequence[Any]]] = {}
     tints = {fault.kind: fault.tint for fault in faults}
     for row, lane in enumerate(rows):
         for segment in lane.segments:
             colour = f"role-{_ROLES.index(segment.role if segment.role in _ROLES else 'candidate')}"
             box = (_s(segment.start_ns), row - 0.32, _s(segment.end_ns), row + 0.25, *_told(lane.node, segment))
             boxes.setdefault((colour, segment.role), []).append(box)
+
+        for absence in lane.absences:
+            end_s = duration_s if absence.end_ns is None else _s(absence.end_ns)
+            box = (_s(absence.start_ns), row - 0.32, end_s, row + 0.25, absence.why, f"{lane.node}: {absence.why}")
+            absences.setdefault(absence.why, []).append(box)
 
         tracks = _tracks(lane.faults)
         for fault in lane.faults:
@@ -132,6 +162,8 @@ def lanes(rows: Sequence[Lane], duration_s: float, faults: Sequence[FaultView]) 
             boxes.setdefault((f"tint-{tint}", fault.kind), []).append(box)
 
     layers = [Layer("boxes", words.cut(name), colour, boxes[colour, name]) for colour, name in sorted(boxes)]
+    # These cover the statuses, because nobody expects an answer then.
+    layers += [Layer("boxes", why, _ABSENCE_COLOURS[why], marks) for why, marks in absences.items()]
     for is_anomaly, name, colour in ((False, "server ended", "muted"), (True, "panic or crash", "invalid")):
         marks = [(row, mark) for row, lane in enumerate(rows) for mark in lane.marks if mark.is_anomaly == is_anomaly]
         points = [(_s(mark.time_ns), row, words.cut(mark.text, 160)) for row, mark in marks]

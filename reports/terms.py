@@ -9,6 +9,7 @@ from typing import Final
 from kingslayer.api.errors import HistoryError
 from kingslayer.history.history import History
 from kingslayer.history.leaders import term_leaders
+from kingslayer.history.restores import restores_in
 from kingslayer.reports import words
 
 ROWS_MAX: Final = 300
@@ -44,6 +45,8 @@ def terms(history: History) -> tuple[LeaderTerm, ...]:
         return ()
     elections = ["" if term.election is None else words.key_text(term.election) for term in all_terms]
     leader_counts = Counter((name, term.term) for name, term in zip(elections, all_terms, strict=True))
+    # A restore may begin the terms anew. The checker compares the leaders of each era.
+    has_restore = bool(restores_in(history.non_client_events))
     return tuple(
         LeaderTerm(
             election=name,
@@ -52,7 +55,7 @@ def terms(history: History) -> tuple[LeaderTerm, ...]:
             first_ns=term.first_ns,
             last_ns=term.last_ns,
             observers=_observers(term.observers),
-            twice=leader_counts[name, term.term] > 1,
+            twice=leader_counts[name, term.term] > 1 and not has_restore,
         )
         for name, term in list(zip(elections, all_terms, strict=True))[:ROWS_MAX]
     )

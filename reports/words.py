@@ -27,6 +27,7 @@ from kingslayer.primitives.signatures import NUMBER
 from kingslayer.text.long_values import Excerpts
 from kingslayer.text.short_forms import TEXT_CHARS_MAX
 from kingslayer.text.short_forms import cut as cut
+from kingslayer.text.short_forms import cut_middle as cut_middle
 from kingslayer.text.short_forms import offset as offset
 from kingslayer.text.short_forms import one_line as one_line
 from kingslayer.text.short_forms import plain as plain

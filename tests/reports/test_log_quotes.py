@@ -1,11 +1,13 @@
 """The log lines next to a drawing are those that say most about its time."""
 
+import pytest
+
 from kingslayer.checkers import checker_for
 from kingslayer.history.effects import Effect
 from kingslayer.reports.anomalies import views
 from kingslayer.reports.data import tints_of
 from kingslayer.reports.log_quotes import QUOTES_MAX, quotes
-from kingslayer.reports.logs import Line
+from kingslayer.reports.logs import Line, merge
 from tests.reports.test_report_clues import fault, history, op
 
 
@@ -53,3 +55,20 @@ def test_an_anomaly_has_the_lines_from_its_fault_to_its_wrong_answer():
     anomalies = checker_for("register").check(recorded).anomalies
     (shown,) = views(anomalies, recorded, recorded.faults, tints_of(recorded.faults), lines)
     assert [line.text for line in shown.logged] == ["became leader", "served a read"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{"level":"warn","ts":"1970-01-01T00:00:06Z","msg":"no peer","ids":"%s","error":"no such host","stack":"%s"}',
+        "1970-01-01 00:00:06 WARN no peer %s %s: no such host",
+    ],
+    ids=["json", "plain"],
+)
+def test_a_long_line_keeps_its_message_and_its_cause(line):
+    lines = merge({"n1": {"log": line % ("x" * 3000, "y" * 3000)}}, 0, 30)
+    (quote,) = quotes(lines, 5, 10)
+    for text in (lines[0].text, quote.text):
+        assert text.startswith("WARN no peer")
+        assert "no such host" in text
+        assert len(text) <= 500

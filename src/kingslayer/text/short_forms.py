@@ -16,6 +16,15 @@ def cut(text: str, chars_max: int = TEXT_CHARS_MAX) -> str:
     return text if len(text) <= chars_max else text[: chars_max - 1] + "…"
 
 
+def cut_middle(text: str, chars_max: int) -> str:
+    """Return what `cut` does, but with the … in the middle. A message often ends with its cause."""
+    tail_chars = chars_max // 2
+    if len(text) <= chars_max and len(whole := one_line(text)) <= chars_max:
+        return whole
+    head = one_line(text[:chars_max])[: chars_max - tail_chars - 1]
+    return f"{head}…{one_line(text[-tail_chars:])[-tail_chars:]}"
+
+
 def one_line(text: str) -> str:
     """Return `text` as visible characters on one line."""
     return visible(text.replace("\n", " ").replace("\t", " "))
