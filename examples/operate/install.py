@@ -12,5 +12,4 @@ for version, suite in SUITES.items():
     folder = Path(__file__).parent / "bin" / version
     folder.mkdir(parents=True, exist_ok=True)
     for program in files.find("usr/bin").glob("etcd*"):
-        if not (folder / program.name).exists():
-            shutil.copy(program, folder)
+        shutil.copy(program, folder)
