@@ -174,7 +174,9 @@ class Measuring:
             return None
 
         failover_s = await unless(self._run.stop, measure_failover(self._cluster, self.aim.guess))
-        if self._may_exit_after_pause():
+        # A server may distrust itself after a pause, as Sentinel does for 30 s. That must not be blamed on a name.
+        scenario = self._survey.aimed_scenario
+        if self._may_exit_after_pause() or (scenario and scenario.facts.addresses_change):
             await self._boot_anew()
             await self._find_leader()
         return failover_s

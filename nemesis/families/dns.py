@@ -27,11 +27,11 @@ class DnsParams(TargetParams, frozen=True):
 
 
 def choose(random: Random, nodes: Sequence[str]) -> DnsParams:
-    """Choose the names. If their nodes are known in advance, they lead to another node half of the time."""
-    picked = pick(random, nodes)
-    others = [] if picked.otherwise else [name for name in nodes if name not in picked.nodes]
-    is_misled = bool(others) and random.choice((False, True))
-    return DnsParams(*picked, to=random.choice(others) if is_misled else "")
+    """Choose the names that vanish.
+
+    `to` is never drawn: a client that asks by name would get one node's answer as another's, which proves nothing.
+    """
+    return DnsParams(*pick(random, nodes))
 
 
 class Dns:
@@ -64,5 +64,4 @@ FAMILY = Family(
     resources=("names",),
     nodes_min=2,
     uses=("resolver",),
-    only_on_request=("to",),
 )

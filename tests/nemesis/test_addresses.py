@@ -66,7 +66,7 @@ def seen_by(run, node, name):
     return run.shell(node, ["python3", "-c", f'exec("{script}")', name]).strip()
 
 def test_names_and_addresses(experiment):
-    with experiment("register") as run:
+    with experiment("register", concurrency=3) as run:
         first = {node: run.address(node) for node in run.nodes}
         client = run.client("n1")
         run.eventually(lambda: client.write("x", 1))
@@ -96,7 +96,7 @@ def test_names_and_addresses(experiment):
     assert REAL == (socket.getaddrinfo, socket.gethostbyname, socket.socket.connect, os.stat("/etc/hosts").st_mtime_ns)
 
     os.remove("registers")
-    with experiment("register", client_processes=1) as run:
+    with experiment("register", concurrency=3, client_processes=1) as run:
         assert {node: run.address(node) for node in run.nodes} == first
         run.eventually(lambda: run.client("n1").write("y", 1))
 """

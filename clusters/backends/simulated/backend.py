@@ -209,6 +209,7 @@ class SimulatedBackend(MemoryBackend):
         self._run_id = run_id
         for part in ("packets", "clock", "disk", "flush_delay", "files", "resolver"):
             del self.lacks[part]
+        self.lacks["address"] = "simulated nodes keep their addresses"
 
     async def up(self, names: Sequence[str], paths: Sequence[Path], parts: Collection[str] = ()) -> list[Node]:
         if not isinstance(loop := asyncio.get_running_loop(), SimulatedLoop):

@@ -135,14 +135,18 @@ class Redis(UpgradeSystem):
         return await version_of(node)
 
     async def ready(self, node: Node) -> bool:
-        """Say whether the node's Sentinel answers, and its Redis is a master or connected to one."""
+        """Say whether the node's Sentinel answers, and its Redis is a master or connected to one.
+
+        By name, a former master is not ready until it has become a replica. A failover before that would lose data.
+        """
         try:
             port, password = (str(self.own_settings.get(name, "")) for name in ("port", "requirepass"))
             info = await ask(node.ip, int(port or PORT), "INFO replication", password)
-            await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
+            sentinel = await ask(node.ip, SENTINEL_PORT, "INFO sentinel")
         except OSError:
             return False
-        return info.get("role") == "master" or info.get("master_link_status") == "up"
+        is_replaced = self.is_by_name and f"address={node.name}:" not in sentinel.get("master0", "")
+        return (info.get("role") == "master" and not is_replaced) or info.get("master_link_status") == "up"
 
     async def status(self, node: Node) -> NodeStatus:
         """Ask the node's Redis for its role.
