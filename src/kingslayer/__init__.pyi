@@ -74,8 +74,8 @@ from kingslayer.api.system_info import SystemInfo as SystemInfo
 from kingslayer.checkers import checker_for as checker_for
 from kingslayer.clusters.packages.server_files import ServerFiles as ServerFiles
 from kingslayer.harness.cluster.experiment.api import ActiveFault as ActiveFault
+from kingslayer.harness.cluster.experiment.api import ArmedFault as ArmedFault
 from kingslayer.harness.cluster.experiment.api import Experiment as Experiment
-from kingslayer.harness.cluster.experiment.failpoints import ArmedFault as ArmedFault
 from kingslayer.harness.cluster.experiment.operator import OperatorStep as OperatorStep
 from kingslayer.harness.cluster.experiment.operator import Removal as Removal
 from kingslayer.harness.cluster.experiment.operator import TimedOut as TimedOut

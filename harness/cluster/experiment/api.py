@@ -20,7 +20,7 @@ from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.harness.cluster.experiment.channel import Channels
 from kingslayer.harness.cluster.experiment.conditions import Outcome, outcome_of
-from kingslayer.harness.cluster.experiment.failpoints import ArmedFault, Injection
+from kingslayer.harness.cluster.experiment.failpoints import Injection
 from kingslayer.harness.cluster.experiment.finishing import finish
 from kingslayer.harness.cluster.experiment.loops import Wait
 from kingslayer.harness.cluster.experiment.operator import Operator, TimedOut
@@ -85,6 +85,26 @@ class ActiveFault:
         """End the fault, and verify that. A second call does nothing."""
         __tracebackhide__ = True
         self._end(None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: TracebackType | None) -> None:
+        __tracebackhide__ = True
+        self._end(error)
+
+
+class ArmedFault:
+    """A fault that waits at its failpoint. The end of its `with` block waits until it has struck, and heals it."""
+
+    def __init__(self, wait: Callable[[], ActiveFault], end: Callable[[BaseException | None], None]) -> None:
+        self._wait = wait
+        self._end = end
+
+    def wait(self) -> ActiveFault:
+        """Wait until it has struck, or raise FaultError."""
+        __tracebackhide__ = True
+        return self._wait()
 
     def __enter__(self) -> Self:
         return self

@@ -3,39 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from kingslayer.harness.cluster.experiment.source import Done
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.nemesis.points import AtPoint
 
-if TYPE_CHECKING:
-    from kingslayer.harness.cluster.experiment.api import ActiveFault
-
 POLL_S: Final = 0.01
-
-
-class ArmedFault:
-    """A fault that waits at its failpoint. The end of its `with` block waits until it has struck, and heals it."""
-
-    def __init__(self, wait: Callable[[], ActiveFault], end: Callable[[BaseException | None], None]) -> None:
-        self._wait = wait
-        self._end = end
-
-    def wait(self) -> ActiveFault:
-        """Wait until it has struck, or raise FaultError."""
-        __tracebackhide__ = True
-        return self._wait()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, kind: object, error: BaseException | None, trace: TracebackType | None) -> None:
-        __tracebackhide__ = True
-        self._end(error)
 
 
 @dataclass
