@@ -7,17 +7,22 @@ on the result. So a request that takes effect late makes no checker expect anyth
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Collection, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from kingslayer.api.capabilities import HasStatus
 from kingslayer.api.errors import ClusterError
 from kingslayer.api.member_changes import CanDismiss
 from kingslayer.api.protocols import Cluster
-from kingslayer.nemesis.measure import wait_states
+from kingslayer.nemesis.measure import STATUS_TIMEOUT_S, wait_states
 from kingslayer.nemesis.member_lists import membership_of, wait_for_lists
 
 POLL_S: Final = 0.1
+PROMOTION_S: Final = 15.0
+"""Several elections may pass before a leader promotes a learner. Some servers leave that to their operator."""
 LIST_POLLS_MAX: Final = 250
 """The number of polls (5 s) for the members to agree, after which the change is asked for again."""
 
@@ -71,7 +76,10 @@ class MemberSteps:
         cluster.set_roster(cluster.roster.changed([name], is_up=True, is_member=None))
         while not (await self._joins(name) and await self._succeeds(self._agree(name, is_member=True))):
             await asyncio.sleep(POLL_S)
-        cluster.set_roster(cluster.roster.changed([name], is_member=True))
+
+        # A learner is no part of any majority, so the roster cannot count on one that is never promoted.
+        if await self._is_promoted(name):
+            cluster.set_roster(cluster.roster.changed([name], is_member=True))
 
     async def interrupt(self, names: Collection[str]) -> None:
         """Leave these nodes to another fault.
@@ -98,6 +106,24 @@ class MemberSteps:
             joining.cancel()
             await asyncio.wait([joining])
         return not joining.cancelled() and await self._succeeds(asyncio.wait_for(joining, timeout=None))
+
+    async def _is_promoted(self, name: str) -> bool:
+        """Wait until a new member calls itself no learner. Return False if it still does after PROMOTION_S."""
+        system = self._cluster.system
+        if not isinstance(system, HasStatus):
+            return True
+
+        clock = asyncio.get_running_loop().time
+        learner_since_s = math.inf
+        while clock() < learner_since_s + PROMOTION_S:
+            with suppress(Exception):  # a node under faults may answer with anything, or not at all
+                async with asyncio.timeout(STATUS_TIMEOUT_S):
+                    status = await system.status(self._cluster.nodes[name])
+                if status.role != "learner":
+                    return True
+                learner_since_s = min(learner_since_s, clock())
+            await asyncio.sleep(POLL_S)
+        return False
 
     async def _agree(self, name: str, *, is_member: bool) -> None:
         """Wait until the members that can know of a change list the node, or no longer do."""

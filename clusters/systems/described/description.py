@@ -148,14 +148,14 @@ class Description:
         return f"{self.file}: [{self.renamed.get(section, section)}] {self.renamed.get(key, key)}".rstrip()
 
     def values(
-        self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str], outsiders: Collection[str] = ()
+        self, node: Node, nodes: Sequence[Node], chosen: Mapping[str, str], known: Collection[str] | None = None
     ) -> dict[str, Any]:
         """Return the values of template placeholders, such as {ip} and {peers}, for one node.
 
         Args:
             node: one of the nodes, or a proxy with its name. The machine of a service counts as a first node.
             chosen: the version and the options of the run.
-            outsiders: the nodes that are no members. They keep their {index}, and are nobody's peers.
+            known: the names of the nodes that are its peers; by default all.
         """
         names = [peer.name for peer in nodes]
 
@@ -170,7 +170,7 @@ class Description:
                 "folder": machine.folder,
             }
 
-        members = [peer for peer in nodes if peer.name not in outsiders]
+        members = [peer for peer in nodes if known is None or peer.name in known]
         peers = {peer.name: templates.fill(self.server.peer, own_values(peer)) for peer in members}
         words = {peer.name: templates.fill_words(self.server.peer.split(), own_values(peer)) for peer in members}
         return own_values(node) | {

@@ -45,7 +45,7 @@ class MembersTable(msgspec.Struct, kw_only=True):
     leaves or joins.
 
     A joining node starts with `join` of `[server]`, or else with `start`. There, `{peers}`, `{others}` and `{count}`
-    include the nodes that the fault `membership` has removed, but no spares, and none that a test has removed.
+    include the nodes that the fault `membership` has removed, but no spares, and none that `remove` has.
     """
 
     list: Annotated[Any, shape("member-list")]

@@ -114,6 +114,7 @@ class DescribedSystem:
         self.upgraded: set[str] = set()
         self._machines: Sequence[Node] = ()
         self._outsiders: Collection[str] = ()
+        self._peers_of: dict[str, Collection[str]] = {}
         self._own_choices: dict[str, dict[str, str]] = {}
         self._servers_by_choices: dict[frozenset[tuple[str, str]], Servers] = {}
         self._configured_ips: dict[str, list[str]] = {}
@@ -357,6 +358,7 @@ class DescribedSystem:
             self._members.reset()
         self.upgraded = set()
         self._outsiders = ()
+        self._peers_of = {node.name: [peer.name for peer in nodes] for node in nodes}
         self._own_choices = {}
         self._configured = {}
         try:
@@ -690,6 +692,7 @@ class DescribedSystem:
     async def start_anew(self, node: Node, contact: Node) -> None:
         """Restart a removed node without data, to rejoin through `contact`, which the placeholder {first} now names."""
         self._contacts[node.name] = contact
+        self._introduce(node)
         await self._configure_and_start(node)
 
     def follow(self, nodes: Sequence[Node], members: Collection[str]) -> None:
@@ -712,8 +715,21 @@ class DescribedSystem:
                 await require_on_node(node, servers.paths, choices["version"])
                 self.upgraded.discard(node.name)
             self._own_choices[node.name] = choices
+        if self._members is None or node.name not in self._peers_of:  # with [members], the cluster tells its servers
+            self._introduce(node)
         if self._config_of(node) != self._configured.get(node.name, {}):
             await self._configure(node)
+
+    def _introduce(self, node: Node) -> None:
+        """Give a node the current members as its peers. It keeps them in later starts, as in its unit file."""
+        names = [peer.name for peer in self._nodes]
+        peers = [name for name in names if name not in self._outsiders]
+        server = self.description.server
+        uses_index = not names_in([server.join or server.start, server.config]).isdisjoint(("index", "index0"))
+        if uses_index and names_in(server.peer).isdisjoint(("index", "index0", "name")):
+            # The index is then the server's position among its peers, so no removed node may leave a gap.
+            peers = names[: names.index(peers[-1]) + 1]
+        self._peers_of[node.name] = peers
 
     def _checked_choices(self, options: Mapping[str, Any]) -> dict[str, str]:
         """Return a test's options for one node as text, or raise UsageError."""
@@ -810,7 +826,7 @@ class DescribedSystem:
     def values(self, node: Node) -> Values:
         """Return a node's values for the TOML file's placeholders, such as {ip} and {peers}."""
         chosen = self._chosen | self._choices_of(node)
-        values = self.description.values(node, self._nodes, chosen, self._outsiders) | self._secrets
+        values = self.description.values(node, self._nodes, chosen, self._peers_of.get(node.name)) | self._secrets
         ips = {machine.name: machine.ip for machine in self._machines}
         for name in self.description.services:
             service = self._stores.get(name)
