@@ -84,7 +84,9 @@ def _families(entry: Withdrawal, timeline: Timeline) -> set[str]:
     """Return the families of the run's faults at which an entry applies, and the others at which it may."""
     possible = set(entry.occasions) - {RESTART}
     if RESTART in entry.occasions:
-        restarting = (family for family in FAMILIES.values() if Effect.RESTARTS in family.effects)
+        # Steps and moves count below, if the run has had them. Most systems never get either.
+        usual = (family for family in FAMILIES.values() if Effect.CHANGES_NAMES not in family.effects)
+        restarting = (family for family in usual if Effect.RESTARTS in family.effects)
         possible.update(family.name for family in restarting if Effect.LOSES_SERVICE not in family.effects)
 
     of_run = {fault.window.kind for fault in timeline.faults} - set(entry.occasions)

@@ -237,7 +237,8 @@ class _Source(Source):
     def _predecessors(self, step: Step) -> list[_FaultProgress]:
         """Return the faults that are planned to end before this one, and for which it must wait if they are late.
 
-        A fault behind a gate waits for all of them, since the run releases it into a recovered cluster.
+        A fault behind a gate waits for all of them, since the run releases it into a recovered cluster. An operator's
+        step keeps its place among all faults, because it changes what they mean.
         """
         fault_family = family(step.kind)
         has_gate = step.fault in self._gates.ahead
@@ -246,7 +247,8 @@ class _Source(Source):
             if earlier.step.stop_s > step.start_s:
                 continue
             is_of_earlier_episode = 0 < earlier.step.episode < step.episode
-            if has_gate or is_of_earlier_episode or share_a_resource(fault_family, family(earlier.step.kind)):
+            is_ordered = has_gate or is_of_earlier_episode or OPERATE in (step.kind, earlier.step.kind)
+            if is_ordered or share_a_resource(fault_family, family(earlier.step.kind)):
                 predecessors.append(earlier)
         return predecessors
 

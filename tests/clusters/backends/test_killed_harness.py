@@ -98,7 +98,7 @@ def started_at(pid: int) -> str | None:
 
 def test_every_kind_of_fault_is_tried() -> None:
     """The next test covers every family of faults."""
-    on_servers = {"admin", "upgrade", "rolling-restart"}  # they change only servers and their data
+    on_servers = {"admin", "operate", "upgrade", "rolling-restart"}  # they change only servers and their data
     in_harness = {name for name, each in FAMILIES.items() if each.needs_relays} | {"idle", "grow"}  # they end with it
     tried = [kind for faults in (*TOGETHER, LASTING) for kind in faults]
     assert sorted(tried) == sorted(FAMILIES.keys() - on_servers - in_harness - OF_SERVICES.keys())

@@ -2,8 +2,11 @@
 
 import pytest
 
+from kingslayer.harness.cluster import testbeds
+from kingslayer.harness.cluster.configure import configure
 from kingslayer.history.op import READY, STATUS
 from kingslayer.history.roster import NodeState
+from kingslayer.promises.member_situations import failovers_after_replacement, former_majorities_cut_off
 from tests.harness.plugin.test_experiments import Played
 
 pytest_plugins = ["pytester"]
@@ -124,3 +127,33 @@ def test_a_wrong_step_is_refused_and_accuses_nobody(pytester, step, word):
     session.result.assert_outcomes(failed=1)
     session.result.stdout.fnmatch_lines([f"*UsageError*{word}*"])
     assert session.kinds() == []
+
+
+@pytest.mark.parametrize("step", ["down(node)", "remove(node)", "up(node, entries=10)"])
+def test_no_step_takes_back_a_wrong_answer_of_its_node(pytester, step):
+    steps = f"""node = run.leader(); assert run.client(node).write("x", 1); cut = run.partition(node);
+        paused = run.pause(node); new = run.client(run.leader(but=node)); run.eventually(lambda: new.write("x", 2));
+        paused.heal(); run.client(node).read("x"); cut.heal(); run.{step}"""
+    assert played(pytester, steps, 'options={"bug": "read-by-belief"}').kinds() == ["stale read"]
+
+
+@pytest.mark.parametrize("kind", ["clock", "kill", "membership", "partition", "pause", "power", "rolling-restart"])
+def test_a_fault_takes_the_name_of_its_node(pytester, kind):
+    session = played(pytester, f"run.fault({kind!r}, run.others(run.leader())[0]).heal()", "spare=1")
+    session.result.assert_outcomes(passed=1)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "situation"),
+    [("member-is-replaced", failovers_after_replacement), ("grow-and-shrink", former_majorities_cut_off)],
+    ids=lambda value: getattr(value, "name", value),
+)
+def test_a_scenario_changes_the_members_in_order_and_accuses_no_correct_server(tmp_path, scenario, situation):
+    values = {"backend": "simulated", "nodes": 3, "seed": 1, "rate": 50.0, "nemesis": (scenario,)}
+    result = testbeds.run(configure("coordinator", values), tmp_path, has_report=False)
+    assert result.summary.verdict == "valid"
+    assert any(situation.name in check.counts for check in result.summary.checks)
+
+    _, last = result.history.roster.changes[-1]
+    assert len(last.serving) == 3
+    assert {*result.record.config.machine_names()[3:]} <= {*last.serving}

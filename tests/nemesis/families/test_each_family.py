@@ -37,6 +37,7 @@ PARAMS = {
     "lose-request": N2,
     "membership": N2,
     "move": N2,
+    "operate": {"step": "up", "nodes": ["n2"], "options": {"entries": 200}},
     # A timer calls these functions even without clients. Tracing all functions can depose a leader on a busy machine.
     "oversleep": LEADER | {"pattern": r"\(\*raft\)\.tick", "within_s": 3},
     "packets": ORDER | {"shape": "one", "delay_ms": 20},

@@ -160,7 +160,7 @@ def test_a_seed_has_one_history(tmp_path, system):
 @pytest.mark.parametrize("families", FAULTS)
 def test_every_family_of_faults_works(tmp_path, families):
     """Each one is injected and verified."""
-    assert set(",".join(FAULTS).split(",")) == FAMILIES.keys() - OF_SERVICES.keys()
+    assert set(",".join(FAULTS).split(",")) == FAMILIES.keys() - {"operate", *OF_SERVICES}
     words = f"run {FAULTS[families]} --exact --nemesis {families} --rate 20 --concurrency 4 --seed 1 --json".split()
     faults = json.loads(command(tmp_path, *words).stdout)["faults"]
     assert {fault["kind"] for fault in faults if fault["verified"]} == set(families.split(","))
