@@ -233,12 +233,14 @@ def test_the_suggested_lines_work(tmp_path):
     start = '[server]\nstart = "true"\njoin = "true"\nready = 7000\n[client]\nport = 7000\n'
     added = [BUILT_IN["tasks"].suggestion]
     while True:
-        (file := tmp_path / f"{len(added)}.toml").write_text(start + "\n".join(addition.lines for addition in added))
+        keys = [addition.lines for addition in added if addition is scope.CHANGING_ADDRESSES]
+        tables = [addition.lines for addition in added if addition is not scope.CHANGING_ADDRESSES]
+        (file := tmp_path / f"{len(added)}.toml").write_text("\n".join([*keys, start, *tables]))
         if not (suggested := scope.scope_of(find_system(str(file))("", {}), {}).additions):
             break
         assert suggested[0] not in added
         added.append(suggested[0])
-    assert len(added) == sum(bool(primitive.suggestion) for primitive in BUILT_IN.values()) + len(scope.OF_REPLICAS) + 1
+    assert len(added) == sum(bool(primitive.suggestion) for primitive in BUILT_IN.values()) + len(scope.OF_REPLICAS) + 2
 
 
 def test_a_single_queue_gets_no_suggestion_for_replicas(tmp_path):
