@@ -20,6 +20,7 @@ _KINDS = {
     inspect.IntType: "number",
     inspect.BoolType: "yes or no",
     inspect.StrType: "text",
+    inspect.DictType: "table",
 }
 
 

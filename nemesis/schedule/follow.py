@@ -155,7 +155,8 @@ class _FaultProgress:
 
         A later fault may be what causes a trigger event, and a later heal what lets a change of members finish.
         """
-        is_interruptible = self.step.kind == OPERATE or (self.step.kind == "membership" and self.step.params.get("shares"))
+        step = self.step
+        is_interruptible = step.kind == OPERATE or (step.kind == "membership" and step.params.get("shares"))
         return self.state != "waiting" and not (self.state == "injecting" and is_interruptible)
 
     def delay(self, seconds: float) -> None:

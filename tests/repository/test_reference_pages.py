@@ -30,7 +30,7 @@ def test_the_table_of_events_has_those_that_are_not_from_clients() -> None:
     """Otherwise `kingslayer check` refuses the history.jsonl of a run that has the event, or the page lacks it."""
     events = stored_tables.events()
     assert [event for event in events for process in event.processes if not op.is_no_client(process, event.f)] == []
-    assert {event.f for event in events} == {op.INJECT, op.HEAL, op.AWAIT, op.ASSERT, *op._OF_RUN, *op._OF_NODES}
+    assert {event.f for event in events} == {op.INJECT, op.HEAL, op.AWAIT, *op._OF_TEST, *op._OF_RUN, *op._OF_NODES}
 
 
 def test_each_parameter_that_the_command_lists_is_on_the_page() -> None:

@@ -126,9 +126,8 @@ async def look(cluster: Cluster, recorder: Recorder, warn: Callable[[str], None]
     is_only_one_ready = len(reasons) > 1 and sorted(reasons) == ["", *[NOT_READY] * (len(reasons) - 1)]
     if is_only_one_ready and is_users(cluster.system):  # a user's `ready` may really ask "do you lead?"
         cluster.only_leader_is_ready = True
-        warn(
-            f"only {cluster.serving[reasons.index('')]} is ready, so it counts as the leader, and the others as followers"
-        )
+        leader = cluster.serving[reasons.index("")]
+        warn(f"only {leader} is ready, so it counts as the leader, and the others as followers")
         reasons = await asyncio.gather(*map(cluster.why_silent, cluster.serving))
 
     for name, why in zip(cluster.serving, reasons, strict=True):

@@ -74,7 +74,8 @@ def test_the_entries_name_what_exists():
         system = find_system(each.system)
         assert {*each.kinds} <= kinds
         assert {*each.workloads} <= {*workloads.WORKLOADS}
-        assert {*each.versions} <= {*system.info.versions}
+        only_on_conda = ["6.2.5"] if each.system == "redis" else []
+        assert {*each.versions} <= {*system.info.versions, *only_on_conda}
         offered = {**system.info.options, **workloads.find("keyspace")({}).options}
         assert all(any(re.fullmatch(value, one) for one in offered[name]) for name, value in each.options.items())
 
