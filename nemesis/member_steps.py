@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -41,7 +41,7 @@ class MemberSteps:
     def __init__(
         self, cluster: Cluster, held: Callable[[], Collection[str]], isolated: Callable[[], Collection[str]]
     ) -> None:
-        self.last_error = "no answer"
+        self.last_error = "the cluster has not confirmed the change"
         self._cluster = cluster
         self._system = membership_of(cluster)
         self._held = held
@@ -80,6 +80,21 @@ class MemberSteps:
         # A learner is no part of any majority, so the roster cannot count on one that is never promoted.
         if await self._is_promoted(name):
             cluster.set_roster(cluster.roster.changed([name], is_member=True))
+
+    async def note_if_gone(self, names: Sequence[str]) -> None:
+        """Note that some dead nodes are no members any more, if the rest was forced to form a cluster without them."""
+        cluster = self._cluster
+        before = cluster.roster
+        has_majority = 2 * len(before.serving) > len(before.members)
+        if has_majority or any(before.nodes[name].is_up for name in names):
+            return
+
+        # A description distrusts a list that lacks several members, so it must expect the short one.
+        cluster.set_roster(before.changed(names, is_member=False))
+        for name in names:
+            if not await self._succeeds(self._agree(name, is_member=False)):
+                cluster.set_roster(before)
+                return
 
     async def interrupt(self, names: Collection[str]) -> None:
         """Leave these nodes to another fault.
@@ -128,7 +143,8 @@ class MemberSteps:
     async def _agree(self, name: str, *, is_member: bool) -> None:
         """Wait until the members that can know of a change list the node, or no longer do."""
         roster = self._cluster.roster
-        unsure = [other for other, state in roster.nodes.items() if state.is_member is None and other != name]
+        # The cluster may have dropped a member that is down.
+        unsure = [other for other in roster.members if other not in (*roster.serving, name)]
         wanted = [other for other in roster.members if other not in unsure and (is_member or other != name)]
         asked = partial(self._informed, wanted)
         await wait_for_lists(self._cluster, asked, wanted, ignored=unsure, polls_max=LIST_POLLS_MAX)

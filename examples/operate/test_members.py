@@ -62,6 +62,21 @@ def test_11555_peers_trust_a_new_authority(experiment, restarts):
         run.eventually(lambda: run.client("n3").write("x", 1), within_s=15)
 
 
+def test_a_cluster_grows_again_after_it_has_lost_its_majority(experiment):
+    with experiment("register") as run:
+        survivor = run.leader()
+        lost = run.others(survivor)
+        with run.restoring():
+            run.down(lost)
+            run.up(survivor, flags="--force-new-cluster")
+        run.wait_for_recovery()
+        run.up(survivor, flags="")
+        run.remove(lost)
+        run.add(lost)
+        with run.kill(survivor):
+            run.leader(but=survivor)
+
+
 def test_a_leader_dies_during_its_own_removal(experiment):
     with experiment("register", nodes=5) as run:
         old = run.leader()

@@ -133,6 +133,7 @@ class Cluster:
         self.on_roster: Callable[[Roster], object] = lambda roster: None
         self.spares: Sequence[str] = ()
         self.unused_spares: set[str] = set()
+        self._ran_on: set[str] = set()
         self._hosts = Hosts()
         self._starting: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._receipts: dict[str, Receipts] = {}
@@ -148,12 +149,20 @@ class Cluster:
         """The members that should run."""
         return self.roster.serving
 
+    @property
+    def must_stay_out(self) -> list[str]:
+        """The removed nodes that no member may list again. One whose server has run since may rightly have joined."""
+        exempt = {*self.roster.members, *self.unused_spares, *self._ran_on}
+        return [name for name in self.names if name not in exempt] if self.info.keeps_removals else []
+
     def set_roster(self, roster: Roster) -> None:
         """Say what the cluster should be from now on. This neither starts nor stops a server."""
         if roster == self.roster:
             return
         self.roster = roster
         self.unused_spares = {name for name in self.unused_spares if not roster.nodes[name].is_up}
+        outsiders = {name: state for name, state in roster.nodes.items() if state.is_member is False}
+        self._ran_on = {name for name, state in outsiders.items() if state.is_up or name in self._ran_on}
         self._tell_system_of_roster()
         self.on_roster(roster)
 
@@ -236,6 +245,7 @@ class Cluster:
         states = {name: NodeState() if name in founders else SPARE for name in self.names}
         self.spares = self.names[len(founders) :]
         self.unused_spares = {*self.spares}
+        self._ran_on = set()
         self.roster = Roster(states, fails_over=self.info.available or bool(self.info.failover_s))
         if isinstance(self.system, PreparesReplacement):
             self.system.replaces_nodes = replaces_nodes

@@ -16,10 +16,9 @@ import msgspec
 from kingslayer.api.errors import Definite, UsageError
 from kingslayer.api.member_changes import CanBeOperated, CanDismiss
 from kingslayer.api.protocols import Cluster, HasMembership
-from kingslayer.api.system_info import info_of
 from kingslayer.history.effects import CAME_BACK, Effect
 from kingslayer.history.history import FaultWindow
-from kingslayer.history.roster import OPERATE
+from kingslayer.history.roster import OPERATE, Roster
 from kingslayer.nemesis import addresses, sentences
 from kingslayer.nemesis.combining import Combining
 from kingslayer.nemesis.families.partition import Cut
@@ -58,6 +57,8 @@ class OperateParams(Params, frozen=True, omit_defaults=True):
     def __post_init__(self) -> None:
         if bool(self.nodes) == (self.step == "add" and self.spares > 0):
             raise ValueError("a step needs `nodes`; `add` may have `spares` instead")
+        if self.limit_s <= 0:
+            raise ValueError("the time limit must be positive")
 
     def named(self) -> set[str]:
         return set(self.nodes)
@@ -77,6 +78,7 @@ class Operate(Combining):
         self._members: MemberSteps | None = None
         self._evidence: dict[str, Any] = {}
         self._came_back: list[str] | None = None
+        self._is_felt = True
 
     async def inject(self) -> dict[str, Any]:
         """Do the step.
@@ -84,10 +86,16 @@ class Operate(Combining):
         Raises:
             Definite: it is left out, and nothing was changed.
         """
+        before = self._state()
         try:
-            return await self._do_step(self._targets())
+            details = await self._do_step(self._targets())
         except UsageError as error:
             raise Definite(f"{error.message}: {error.hint}") from None
+        self._is_felt = self._params.step == "move" or self._state() != before
+        return details
+
+    def _state(self) -> tuple[Roster, list[int]]:
+        return self._cluster.roster, [node.starts for node in self._cluster.nodes.values()]
 
     async def _do_step(self, names: list[str]) -> dict[str, Any]:
         params = self._params
@@ -109,8 +117,9 @@ class Operate(Combining):
         return self._evidence
 
     async def heal(self) -> dict[str, Any]:
-        """Change nothing, and return the removed nodes that were members again, if that was watched."""
-        return {} if self._came_back is None else {CAME_BACK: self._came_back}
+        """Change nothing. Say if the step found its work done, and which removed nodes were members again."""
+        evidence: dict[str, Any] = {} if self._is_felt else {"is_unfelt": True}
+        return evidence if self._came_back is None else evidence | {CAME_BACK: self._came_back}
 
     async def make_room(self, names: Collection[str]) -> None:
         if self._members:
@@ -146,6 +155,9 @@ class Operate(Combining):
         cluster = self._cluster
         options = self._params.options
         before = cluster.roster
+        paused = [name for name, state in (await states(cluster.nodes, names)).items() if state == "paused"]
+        if paused and not options:
+            raise UsageError(f"{paused[0]} is paused", "heal that fault")
 
         # All spares become members first, so that each starts with the others as its peers.
         spares = [name for name in names if name in cluster.unused_spares]
@@ -179,6 +191,8 @@ class Operate(Combining):
         self._members = members
 
         await self._look_for_removed()
+        if not is_adding:
+            await members.note_if_gone(names)
         for name in names:
             if cluster.roster.nodes[name].is_member is is_adding:
                 continue
@@ -196,10 +210,8 @@ class Operate(Combining):
         """Note the removed nodes that are members again by themselves. The step then finds their state unknown."""
         cluster = self._cluster
         roster = cluster.roster
-        # A removed server that runs on may rightly join again.
-        stopped = [name for name, state in roster.nodes.items() if state.is_member is False and not state.is_up]
-        removed = [name for name in stopped if name not in cluster.unused_spares]
-        if not (removed and roster.serving and info_of(cluster.system).keeps_removals) or self._is_disturbed():
+        removed = cluster.must_stay_out
+        if not (removed and roster.serving) or self._is_disturbed():
             return
 
         listed = await listed_again(cluster, removed, roster.serving, needs_write=True)

@@ -4,9 +4,10 @@ import msgspec
 import pytest
 
 from kingslayer.checkers.every_run.recovery import Recovery, Silence
+from kingslayer.checkers.every_run.removals import Removals
 from kingslayer.checkers.every_run.server_ends import ServerEnds
 from kingslayer.history.history import History
-from kingslayer.history.op import ENDED, READY, ROSTER, RUN, Op
+from kingslayer.history.op import ENDED, READY, ROSTER, RUN, STEP, TEST, Op
 from kingslayer.history.roster import NodeState, Roster
 from kingslayer.units import SECOND_NS
 
@@ -77,3 +78,10 @@ def test_a_silent_node_is_accused_only_if_the_cluster_has_to_serve(change, statu
 def test_a_server_may_exit_only_while_it_is_no_member_and_may_never_crash(state, code, at_s, status):
     history = history_of(ready("n3"), roster(n3=state), roster(), ended("n3", code, at_s))
     assert ServerEnds().check(history).status == status
+
+
+@pytest.mark.parametrize(("came_back", "kinds"), [([], []), (["n3"], ["removal undone"])])
+def test_a_removed_node_must_still_be_out_after_a_test(came_back, kinds):
+    look = TEST, "ok", STEP, None, {"nodes": ["n3"], "text": "", "came_back": came_back}
+    verdict = Removals().check(history_of(roster(n3=NodeState(is_up=False, is_member=False)), look))
+    assert [anomaly.kind for anomaly in verdict.anomalies] == kinds

@@ -13,12 +13,13 @@ pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow
 
 
-def test_the_tests_of_the_guide_pass_on_the_simulated_coordinator(pytester):
-    pytester.makepyfile(test_guide="\n\n".join(blocks(ROOT / "docs/guides/experiment.md", "python")))
+@pytest.mark.parametrize(("guide", "count"), [("experiment", 4), ("operate", 2)])
+def test_the_tests_of_the_guide_pass_on_the_simulated_coordinator(pytester, guide, count):
+    pytester.makepyfile(test_guide="\n\n".join(blocks(ROOT / f"docs/guides/{guide}.md", "python")))
     options = ("--cluster=3", "--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-seed=1")
     outcomes = pytester.runpytest_subprocess(*options).parseoutcomes()
     assert outcomes.keys() == {"passed"}
-    assert outcomes["passed"] >= 4
+    assert outcomes["passed"] >= count
 
 
 def test_hypothesis_finds_the_deliberate_bug_and_shrinks_it(pytester):

@@ -100,6 +100,7 @@ async def require(
         must_serve |= routes.served.keys() & routes.done_early.keys()
     await probe.find_failed_reads()
     must_serve |= routes.served.keys() & probe.failed_reads.keys()
+    must_serve |= {*cluster.spares} - routes.served.keys()  # one that has joined may never have answered
     must_serve &= {*cluster.serving}
     attempts = await _probe_all(probe, must_serve)
     for node, silence in (await refusing_nodes(cluster, routes, probe, attempts, patience_s, tell)).items():

@@ -202,6 +202,8 @@ class Experiment(Operator, Generic[ClientT]):
         if kind == OPERATE:
             raise UsageError(f"a test has a method for each step of {kind}", "use down, up, remove, add or move")
         hit = self._machines.named(*nodes)
+        if family(kind).disturbs_servers and kind != "move":
+            self._require_servers(hit)
         return self._inject(kind, fault_params(kind, hit, params, self._machines, self._random, self._cluster.serving))
 
     def arm(self, kind: str, /, *nodes: Names, within_s: float = WITHIN_S, **params: Any) -> ArmedFault:
@@ -386,11 +388,12 @@ class Experiment(Operator, Generic[ClientT]):
         """Heal all faults, and let the run go on to its final operations."""
         try:
             self._heal_faults()
-            self._end_steps()
+            self._finish_step()
             for pending in self._pending:
                 pending.answer()
             if self._source.families:
                 self.wait_for_recovery()
+                self._compare_members()
             finish(self._memory, self._last_client, self._start_early)
             if TEST in self._cluster.traffic.stops:
                 self._cluster.traffic.stops.discard(TEST)

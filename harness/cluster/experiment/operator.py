@@ -11,7 +11,7 @@ from typing import Any, Final, Self, TypeVar
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.fault_nodes import Command
-from kingslayer.api.system_info import info_of
+from kingslayer.harness.cluster.experiment import members_at_end
 from kingslayer.harness.cluster.experiment.hands import Hands
 from kingslayer.harness.cluster.experiment.source import Done
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
@@ -27,6 +27,8 @@ T = TypeVar("T")
 CHANGE_S: Final = 60.0
 """etcd refuses changes for five seconds after each join, and other servers wait for an election in between."""
 COMMAND_S: Final = 30.0
+START_POLL_S: Final = 0.002
+"""A small cluster lets a node join within milliseconds of its start."""
 
 
 class TimedOut(AssertionError):
@@ -95,6 +97,9 @@ class Operator(ABC):
         self._machines = Machines(cluster.names, cluster.topology.stores)
         self._logs = Logs(cluster)
         self._hands = Hands(cluster, run.recorder)
+        self._recorder = run.recorder
+        self._stop = run.stop
+        self._added: set[str] = set()
         self._under_way: tuple[str, asyncio.Future[Done]] | None = None
         self._away: list[str] = []  # removed, and not down on purpose
 
@@ -165,6 +170,7 @@ class Operator(ABC):
         self._finish_step()
         self._end_faults_of([name for name in names if name in self.spares])
         self._away = [name for name in self._away if name not in names]
+        self._added.update(names)
         change = self._step("add", names, limit_s=within_s)
         return change.wait() if wait else change
 
@@ -173,7 +179,7 @@ class Operator(ABC):
         __tracebackhide__ = True
         cluster = self._cluster
         if why := family("move").why_impossible(cluster.backend, cluster.system):
-            raise ImpossibleFault(f"no node can move here: {why}", "use the backend docker or netns", "move")
+            raise ImpossibleFault(f"no node can move here: {why}", "see `kingslayer docs addresses`", "move")
         return self._step("move", self._nodes_of("move", [node]), to=to).wait()
 
     # Commands
@@ -183,6 +189,7 @@ class Operator(ABC):
 
         Raises:
             OSError: it did not exit with 0.
+            ClusterError: it took longer than `timeout_s`, and was killed.
         """
         __tracebackhide__ = True
         return self._wait(self._hands.shell(self._machine(node), command, timeout_s))
@@ -218,12 +225,32 @@ class Operator(ABC):
         if self._away:
             self.add(*reversed(self._away))
 
-    def _end_steps(self) -> None:
-        """Finish the step under way, and see that the removed nodes have stayed out."""
-        self._finish_step()
-        removed = [name for name in self.spares if name not in self._cluster.unused_spares]
-        if removed and info_of(self._cluster.system).keeps_removals:
-            self._step("remove", removed, limit_s=CHANGE_S).wait()
+    def _compare_members(self) -> None:
+        """See that the steps have lasted. The cluster must have recovered."""
+        self._wait(members_at_end.record_removed(self._cluster, self._recorder))
+        self._wait(self._require_added())
+
+    async def _require_added(self) -> None:
+        try:
+            await members_at_end.require_added(self._cluster, self._added)
+        except FaultError as error:
+            # Only the final operations can show lost data, so the run fails after them.
+            self._subject.at_end.callback(self._stop.fail, FaultError(f"an addition did not last: {error.message}"))
+
+    def _require_servers(self, names: Sequence[str]) -> None:
+        """Wait for the start of the nodes that are joining. Raise UsageError for one that is down on purpose."""
+        __tracebackhide__ = True
+        if self._under_way:
+            self._wait(self._await_starts(names, self._under_way[1]))
+        states = self._cluster.roster.nodes
+        if down := [name for name in names if name in states and not states[name].is_up]:
+            why = "is down on purpose" if states[down[0]].is_member else "is no member, and does not run"
+            raise UsageError(f"{down[0]} {why}, so the fault would hit nothing", "use `up` or `add` first")
+
+    async def _await_starts(self, names: Sequence[str], step: asyncio.Future[Done]) -> None:
+        for name in self._added.intersection(names).difference(self._cluster.serving):
+            while not step.done() and await self._cluster.nodes[name].state() == "dead":
+                await asyncio.sleep(START_POLL_S)
 
     def _machine(self, node: str) -> str:
         if self._machines.named(node) != [node]:
@@ -257,13 +284,15 @@ class Operator(ABC):
         """Begin a step, after the one under way."""
         __tracebackhide__ = True
         self._finish_step()
-        given = {name: value for name, value in params.items() if value}
+        given = {name: value for name, value in params.items() if value or name == "limit_s"}
         step_params = {"step": step, "nodes": [*names], **given}
         family(OPERATE).check(step_params, self._cluster.names)
 
         async def begin() -> asyncio.Future[Done]:
             await self._logs.mark()
-            return self._source.operate(step_params)
+            done = self._source.operate(step_params)
+            self._subject.at_end.callback(done.cancel)  # the run may be stopped first
+            return done
 
         done = self._wait(begin())
         self._under_way = (f"{step} {', '.join(names)}", done)

@@ -131,7 +131,7 @@ def why_astray(params: Mapping[str, Any], result: Mapping[str, Any]) -> str:
     A fault of a plan may choose other nodes, for example if the leader refuses to be removed.
     """
     asked = {*params.get("nodes", ())}
-    if not asked or LEADER in asked:
+    if not asked or LEADER in asked or params.get("target") == "all-but-leader":
         return ""
     hit = {*result.get("removed", result.get("nodes", asked))}
     if hit == asked:

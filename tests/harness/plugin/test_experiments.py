@@ -306,7 +306,9 @@ def test_several_members_leave_and_come_back_around_a_kill(pytester):
     assert played.run.history().faults[0].params["evidence"]["members"] == ["n1", "n2", "n3"]
 
 
-@pytest.mark.parametrize("steps", ["run.fault('membership', 'n1', 'n2')", "run.remove('n3'); run.kill('n2', 'n3')"])
+@pytest.mark.parametrize(
+    "steps", ["run.fault('membership', 'n1', 'n2')", "run.kill('n3'); run.fault('membership', 'n3')"]
+)
 def test_a_fault_that_hits_other_nodes_than_the_test_has_named_is_an_error(pytester, steps):
     played = Played(pytester, f"def test_it(simulated):\n    with simulated() as run:\n        {steps}")
     played.result.assert_outcomes(failed=1)

@@ -10,6 +10,7 @@ from kingslayer.promises.member_situations import failovers_after_replacement, f
 from tests.harness.plugin.test_experiments import Played
 
 pytest_plugins = ["pytester"]
+pytestmark = pytest.mark.slow
 
 
 def played(pytester, steps, given="", workload="register"):
@@ -84,7 +85,7 @@ def test_a_leader_is_killed_during_its_own_removal(pytester, delay_s):
 
 
 def test_a_joining_node_stays_dead_for_as_long_as_its_kill_lasts(pytester):
-    steps = """cut = run.partition("n4"); joining = run.add("n4", wait=False); run.sleep(0.5); dead = run.kill("n4");
+    steps = """cut = run.partition("n4"); joining = run.add("n4", wait=False); dead = run.kill("n4");
         cut.heal(); run.sleep(10); assert not joining and not run.status("n4"); dead.heal(); assert joining.wait()"""
     played(pytester, steps, "spare=1").result.assert_outcomes(passed=1)
 
@@ -99,6 +100,12 @@ def test_a_change_that_is_not_made_fails_the_test_and_leaves_the_membership_unkn
 def test_a_heal_adds_the_removed_nodes_that_are_not_down_on_purpose(pytester):
     steps = 'run.remove("n4", "n5"); run.down("n5"); run.heal(); assert run.spares == ["n5"]'
     played(pytester, steps, "nodes=5").result.assert_outcomes(passed=1)
+
+
+def test_a_drawn_fault_may_spare_the_leader(pytester):
+    session = played(pytester, 'run.fault("kill", target="all-but-leader").heal()')
+    session.result.assert_outcomes(passed=1)
+    assert len(session.run.history().faults[0].params["nodes"]) == 2
 
 
 def test_a_status_is_a_step_and_no_fault(pytester):
@@ -117,6 +124,9 @@ def test_a_status_is_a_step_and_no_fault(pytester):
         ('run.up("n1", version="2")', "version"),
         ('run.up("n4")', "add"),
         ('run.down("n9")', "n9"),
+        ('run.remove("n3"); run.kill("n2", "n3")', "no member"),
+        ('run.pause("n1"); run.up("n1")', "paused"),
+        ('run.remove("n3", within_s=0)', "positive"),
         ("run.down()", "needs nodes"),
         ("run.remove(*run.nodes)", "must stay"),
         ('run.copy("n1", "../data", to="n2")', "../data"),
