@@ -6,8 +6,10 @@ a transaction ended, and the readers of some versions.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -229,18 +231,33 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
         rows: the edges' numbers.
         kind: the kind of each edge, by its number.
     """
-    import networkx as nx  # only a history with an anomaly needs it
-
     edges = list(zip(source.tolist(), target.tolist(), rows.tolist(), strict=True))
-    graph = nx.DiGraph()
+    rows_by_tail: dict[int, dict[int, int]] = defaultdict(dict)
     # Of several edges between two nodes, the last one added remains: the edge of the simplest kind.
     for tail, head, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
-        graph.add_edge(tail, head, row=row)
+        rows_by_tail[tail][head] = row
 
     # An edge and the shortest path back from its head to its tail form a cycle.
     sampled_edges = edges[:: max(1, len(edges) // TRIES_MAX)]
-    nodes = min((nx.shortest_path(graph, head, tail) for tail, head, _ in sampled_edges), key=len)
-    return [graph.edges[edge]["row"] for edge in zip([nodes[-1], *nodes], nodes, strict=False)]
+    nodes = min((_shortest_path(rows_by_tail, head, tail) for tail, head, _ in sampled_edges), key=len)
+    return [rows_by_tail[tail][head] for tail, head in pairwise([nodes[-1], *nodes])]
+
+
+def _shortest_path(successors: Mapping[int, Iterable[int]], start: int, end: int) -> list[int]:
+    """Return the nodes of a shortest path within a strongly connected component."""
+    previous = {start: start}
+    waiting = deque([start])
+    while end not in previous:
+        node = waiting.popleft()
+        for successor in successors[node]:
+            if successor not in previous:
+                previous[successor] = node
+                waiting.append(successor)
+
+    path = [end]
+    while path[-1] != start:
+        path.append(previous[path[-1]])
+    return path[::-1]
 
 
 __all__ = ["CycleEdge", "Dag", "Graph", "components", "table"]
