@@ -11,8 +11,8 @@ import contextlib
 import os
 from collections.abc import Iterable, Mapping
 
+from kingslayer.clusters.agent.processes import call
 from kingslayer.clusters.agent.rights import USER, as_server, server_user
-from kingslayer.clusters.agent.volume import call
 
 BIND_ALL = 4096 | 16384  # MS_BIND, MS_REC
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 (it is covered before it is used)

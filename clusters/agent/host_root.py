@@ -15,8 +15,8 @@ from kingslayer.clusters.agent.host_files import BIND_ALL, bind, name_user, show
 from kingslayer.clusters.agent.image_root import NEW_MOUNTS, OF_THE_NODE, PRIVATE_ALL
 from kingslayer.clusters.agent.layers import make_read_only
 from kingslayer.clusters.agent.machine_ids import MACHINE_ID_FILES
-from kingslayer.clusters.agent.processes import AgentRefusal
-from kingslayer.clusters.agent.volume import DETACH, call
+from kingslayer.clusters.agent.processes import AgentRefusal, call
+from kingslayer.clusters.agent.volume import DETACH
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine

@@ -10,8 +10,7 @@ from collections.abc import Mapping
 
 from kingslayer.clusters.agent.host_files import cover_file
 from kingslayer.clusters.agent.machine_ids import own_files
-from kingslayer.clusters.agent.processes import AgentRefusal
-from kingslayer.clusters.agent.volume import call
+from kingslayer.clusters.agent.processes import AgentRefusal, call
 
 NEW_HOSTNAME = 0x04000000  # CLONE_NEWUTS
 HOST_NAME_CHARS_MAX = 64  # Linux takes no more
@@ -81,9 +80,12 @@ def write_in_place(descriptor: int, text: str) -> None:
     os.ftruncate(descriptor, len(content))
 
 
-def answers(addresses: Mapping[str, str], misled: Mapping[str, str]) -> dict[str, str]:
-    """Return the address to which each name leads, or "". `misled` has the names that lead to another name, or ""."""
-    return {name: addresses.get(misled.get(name, name), "") for name in addresses}
+def address_of(name: str) -> str:
+    """Return the IPv4 address to which a name resolves for this process; "" if it does not resolve."""
+    try:
+        return socket.gethostbyname(name)
+    except OSError:
+        return ""
 
 
 def with_hosts(text: str, hosts: Mapping[str, str]) -> str:

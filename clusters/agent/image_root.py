@@ -26,9 +26,8 @@ from kingslayer.clusters.agent.layers import (
 )
 from kingslayer.clusters.agent.machine_ids import machine_id
 from kingslayer.clusters.agent.prepared_files import restore
-from kingslayer.clusters.agent.processes import AgentRefusal
+from kingslayer.clusters.agent.processes import AgentRefusal, call
 from kingslayer.clusters.agent.rights import USER, server_user
-from kingslayer.clusters.agent.volume import call
 
 if TYPE_CHECKING:
     from kingslayer.clusters.agent.machine import Machine

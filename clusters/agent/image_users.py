@@ -11,9 +11,8 @@ import functools
 import os
 from collections.abc import Sequence
 
-from kingslayer.clusters.agent.processes import LIBC
+from kingslayer.clusters.agent.processes import LIBC, call
 from kingslayer.clusters.agent.rights import NOBODY, become_server, has_others, keep_only, other_users, server_user
-from kingslayer.clusters.agent.volume import call
 
 NEW_USERS = 0x10000000  # CLONE_NEWUSER
 PR_SET_DUMPABLE = 4

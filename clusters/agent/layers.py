@@ -16,9 +16,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 from kingslayer.clusters.agent.folder import flush_names
 from kingslayer.clusters.agent.image_users import Users, user_namespace
-from kingslayer.clusters.agent.processes import LIBC, OWNERS, linux_version
+from kingslayer.clusters.agent.processes import LIBC, OWNERS, call, linux_version
 from kingslayer.clusters.agent.rights import server_user
-from kingslayer.clusters.agent.volume import DETACH, REMOUNT, call
+from kingslayer.clusters.agent.volume import DETACH, REMOUNT
 
 LINUX_MIN = (5, 19)  # before it, an overlay refuses an ID-mapped mount as its layer
 # These three system calls have the same numbers on every architecture.

@@ -10,7 +10,6 @@ import signal
 import time
 from typing import TYPE_CHECKING, Any
 
-from kingslayer.clusters.agent import identity
 from kingslayer.clusters.agent.firewall import Firewall
 from kingslayer.clusters.agent.jobs import Jobs
 from kingslayer.clusters.agent.processes import OUTPUT_BYTES, AgentRefusal, descendants, is_runtime, parents
@@ -25,6 +24,11 @@ if TYPE_CHECKING:
     from kingslayer.clusters.agent.seccomp import Seccomp
 
 KILL_TIMEOUT_S = 2.0
+
+
+def answers(addresses: Mapping[str, str], misled: Mapping[str, str]) -> dict[str, str]:
+    """Return the address to which each name leads, or "". `misled` has the names that lead to another name, or ""."""
+    return {name: addresses.get(misled.get(name, name), "") for name in addresses}
 
 
 class Machine:
@@ -109,7 +113,7 @@ class Machine:
 
     def answers(self) -> dict[str, str]:
         """Return the address to which each machine's name leads here, or "". As a pod does, a node knows its own."""
-        return identity.answers(self.hosts, {name: to for name, to in self.misled.items() if name != self.name})
+        return answers(self.hosts, {name: to for name, to in self.misled.items() if name != self.name})
 
     def family(self) -> list[int]:
         """Return the server's process and all processes below it; empty if the server is dead."""

@@ -172,3 +172,14 @@ def tool(argv: list[str], text: str = "") -> str:
     if done.returncode:
         raise AgentRefusal(f"`{' '.join(argv)}` failed: {done.stderr.decode(errors='replace').strip()}")
     return done.stdout.decode(errors="replace")
+
+
+def call(name: str, *args: object) -> None:
+    """Call a function of the C library.
+
+    Raises:
+        OSError: it did not return 0.
+    """
+    if getattr(LIBC, name)(*args):
+        number = ctypes.get_errno()
+        raise OSError(number, f"{name}: {os.strerror(number)}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import socket
 from collections.abc import Mapping
 
 from kingslayer.clusters.agent import identity, image_root
@@ -41,7 +40,7 @@ class Resolver(Part):
         return self.machine.misled
 
     def do_look_up(self, names: list[str]) -> dict[str, str]:
-        return {name: address_of(name) for name in names}
+        return {name: identity.address_of(name) for name in names}
 
     def heal(self) -> None:
         if self.machine.misled:
@@ -70,11 +69,3 @@ class Resolver(Part):
             descriptor = os.open("hosts", os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
             stack.callback(os.close, descriptor)
             identity.write_in_place(descriptor, image_root.hosts_text(machine))
-
-
-def address_of(name: str) -> str:
-    """Return the IPv4 address to which a name resolves for this process; "" if it does not resolve."""
-    try:
-        return socket.gethostbyname(name)
-    except OSError:
-        return ""

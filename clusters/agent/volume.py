@@ -8,7 +8,6 @@ they are killed.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import fcntl
 import os
@@ -16,7 +15,7 @@ import stat
 import struct
 from collections.abc import Callable
 
-from kingslayer.clusters.agent.processes import LIBC, AgentRefusal, tool
+from kingslayer.clusters.agent.processes import AgentRefusal, call, tool
 from kingslayer.clusters.agent.rights import as_server, make_folder, server_user
 
 BYTES = 1 << 30  # sparse: what is never written takes no space
@@ -176,14 +175,3 @@ def special(path: str, kind: int, numbers: tuple[int, int]) -> int:
     if not os.path.exists(path):
         os.mknod(path, kind | 0o600, os.makedev(*numbers))
     return os.open(path, os.O_RDWR)
-
-
-def call(name: str, *args: object) -> None:
-    """Call a function of the C library.
-
-    Raises:
-        OSError: it did not return 0.
-    """
-    if getattr(LIBC, name)(*args):
-        number = ctypes.get_errno()
-        raise OSError(number, f"{name}: {os.strerror(number)}")

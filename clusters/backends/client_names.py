@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kingslayer.clusters.agent import identity
-from kingslayer.clusters.agent.resolver import address_of
+from kingslayer.clusters.agent.machine import answers
 from kingslayer.clusters.processes.supervised import Supervised
 
 _LOOK_UPS: Final = ("getaddrinfo", "gethostbyname", "gethostbyname_ex")
@@ -66,7 +66,7 @@ class ClientNames:
 
     def answers(self) -> dict[str, str]:
         """Return the address to which each name leads; "" if it has vanished."""
-        return identity.answers(self._addresses, self._misled)
+        return answers(self._addresses, self._misled)
 
     async def mislead(self, names: Sequence[str], to: str) -> None:
         self._misled.update(dict.fromkeys(names, to))
@@ -81,7 +81,7 @@ class ClientNames:
         return dict(self._misled)
 
     async def look_up(self, names: Sequence[str]) -> Mapping[str, str]:
-        return {name: address_of(name) for name in names}
+        return {name: identity.address_of(name) for name in names}
 
     def _write(self) -> None:
         text = identity.with_hosts(identity.read("/etc/hosts"), self.answers())

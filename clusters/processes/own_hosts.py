@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 
-from kingslayer.clusters.agent.volume import call
+from kingslayer.clusters.agent.processes import call
 
 NEW_MOUNTS = 0x00020000  # CLONE_NEWNS
 NEW_USERS = 0x10000000  # CLONE_NEWUSER

@@ -83,6 +83,11 @@ def build(cluster: Cluster, params: FunctionPointParams) -> AtPoint:
     return AtPoint(cluster, params, lambda node: node.function_points, params.action)
 
 
+def _as_written(params: Any) -> str:
+    """Return the function or the pattern of a fault. The parameters of `oversleep` have these fields, too."""
+    return str(params.pattern if params.site in ("", ANY_SITE) else params.site)
+
+
 async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "function-point") -> None:
     """Check that the server is a Go program with the functions that these parameters name.
 
@@ -92,7 +97,7 @@ async def check_servers(cluster: Cluster, faults: Sequence[Any], family: str = "
     name = cluster.system.name
     # All nodes start with the same program, so one is enough.
     node = next(iter(cluster.nodes.values()))
-    as_written = {params.watched(): params.named_site or params.pattern for params in faults}
+    as_written = {params.watched(): _as_written(params) for params in faults}
     for pattern, written in as_written.items():
         count = await node.function_points.count(pattern)
         if count is None:

@@ -40,6 +40,7 @@ NEED_LINUX = (
 )
 NEED_POSIX = (
     "clusters/packages/*",
+    "clusters/processes/own_hosts.py",
     "clusters/processes/supervisor.py",
     "clusters/systems/shared/builds.py",
     "harness/session/pool/children.py",

@@ -21,8 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kingslayer.clusters import agent, systems
-from kingslayer.clusters.agent.processes import tool
-from kingslayer.clusters.agent.volume import call
+from kingslayer.clusters.agent.processes import call, tool
 from kingslayer.harness.cluster.sandboxed import frozen, inside
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.sandboxes.exact import box

@@ -10,8 +10,7 @@ import traceback
 from typing import Final, NoReturn
 
 from kingslayer.clusters.agent import main as agent
-from kingslayer.clusters.agent.processes import LIBC, PR_SET_PDEATHSIG
-from kingslayer.clusters.agent.volume import call
+from kingslayer.clusters.agent.processes import LIBC, PR_SET_PDEATHSIG, call
 from kingslayer.clusters.backends.programs import LINE_BYTES_MAX
 
 NAME: Final = "node"

@@ -329,7 +329,7 @@ def test_who_is_not_root(hosts: Hosts, tmp_path: Path, user: str, lacking: set[s
     """With sudo everything is possible, and without it what needs no rights on the machine."""
     (tmp_path / "file").write_text("content")
     backend = connected(f"{user}@lab1,{user}@lab2")
-    assert backend.lacks.keys() - {"disk"} == lacking
+    assert backend.lacks.keys() - {"disk"} == {"address", "resolver", *lacking}
 
     async def main() -> None:
         try:

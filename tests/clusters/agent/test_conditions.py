@@ -73,7 +73,7 @@ async def every_part(backend: Backend, nodes: Nodes) -> None:
     await until(up, "the server and its child run")
     await node.run(["prlimit", "--pid", str(pid), "--nofile=88:"])
     before = await node.condition()
-    assert {"rules", "queues", "mounts", "held", "clocks", "throttle", "strays", "limits"} == set(before)
+    assert {"rules", "queues", "mounts", "held", "clocks", "throttle", "strays", "limits", "names"} == set(before)
     for part, do, undo in changes(backend, node, other, pid):
         await do()
 

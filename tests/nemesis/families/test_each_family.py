@@ -70,8 +70,8 @@ def test_a_fault_is_injected_verified_and_healed(kind: str, tmp_path: Path) -> N
     verdicts = ("valid", "invalid") if kind in ON_ETCD else ("valid",)
     fault = scheduled(tmp_path, {"kind": kind, "start_s": 0.5, "stop_s": 1, "params": PARAMS[kind]})
     _, summary = judged(tmp_path, *words, *fault, limit_s=LIMITS_S.get(kind, 2), verdicts=verdicts)
-    action = {"action": "snapshot"} if kind == "admin" else {}
-    assert summary["faults"] == [{"kind": kind, "verified": True} | action]
+    details = {"admin": {"action": "snapshot"}, "operate": {"acts_as": ["kill"]}}.get(kind, {})
+    assert summary["faults"] == [{"kind": kind, "verified": True} | details]
     ends = [op for op in latest(tmp_path).history().events if op.process == NEMESIS and op.type != "invoke"]
     assert [(op.f, op.type) for op in ends] == [(INJECT, "ok"), (HEAL, "ok")]
     assert ends[0].value["evidence"]

@@ -6,6 +6,7 @@ import asyncio
 import json
 import subprocess
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -99,8 +100,9 @@ def test_a_description_has_only_the_capabilities_of_its_tables(tmp_path):
     assert [isinstance(described(tmp_path, MEMBERS + digest + ADMIN), kind) for kind in kinds] == [True] * 4
 
 
-def test_the_first_node_joins_like_any_other(tmp_path):
+def test_the_first_node_joins_like_any_other(tmp_path, monkeypatch):
     """The first node is erased after its removal, does not found a second cluster, and is not added twice."""
+    monkeypatch.setattr(type(NODES[1]), "state", AsyncMock(return_value="running"), raising=False)
     system, node = described(tmp_path, MEMBERS), Node(tmp_path)
     for _ in "12":
         asyncio.run(system.add(node))
