@@ -60,7 +60,7 @@ def checked_by_era(name: str, check: Callable[[History], Verdict], history: Hist
             situations[situation] += count
 
     whole = merge([*verdicts, *_lacking_evidence(name, restores[-1], history)])
-    proved = tuple(f"{sentence}, before and after each restore" for sentence in whole.proved)
+    proved = tuple(f"{sentence} That holds before and after each restore." for sentence in whole.proved)
     is_excuse_needed = not whole.anomalies and bool(check(history).anomalies)
     excuses = [_excuse(name, restores)] if is_excuse_needed else []
     return replace(whole, situations=dict(situations), proved=proved, checks=(*whole.checks, *excuses))
