@@ -38,7 +38,8 @@ class FlushDelay(Part):
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(machine)
-        machine.seccomp.watch([*FLUSHES, "io_submit"], self._take)
+        self.is_watching = False
+        self._watch()
         self.delay_s = 0.0
         self.delayed = 0
         self.held: list[tuple[float, int, SystemCall]] = []  # a heap: due time, a number, the call
@@ -48,6 +49,8 @@ class FlushDelay(Part):
     def do_set(self, delay_ms: float) -> None:
         if not 0 <= delay_ms <= DELAY_MS_MAX:
             raise AgentRefusal(f"the delay of an fsync must be from 0 to {DELAY_MS_MAX} ms")
+        if delay_ms and not self.is_watching:
+            raise AgentRefusal("the server was started for a run without faults of its disk")
         self.delay_s = delay_ms / 1000
         if delay_ms:
             self.delayed = 0
@@ -59,8 +62,19 @@ class FlushDelay(Part):
     def do_count(self) -> int:
         return self.delayed
 
+    def do_forgo(self) -> None:
+        """See `RemoteNode.forgo_flush_delays`."""
+        self.machine.seccomp.unwatch(self._take)
+        self.is_watching = False
+
     def heal(self) -> None:
         self.do_set(0)
+        self._watch()
+
+    def _watch(self) -> None:
+        if not self.is_watching:
+            self.machine.seccomp.watch([*FLUSHES, "io_submit"], self._take)
+        self.is_watching = True
 
     def tick(self) -> float | None:
         """Let the calls continue that are due."""

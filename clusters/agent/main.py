@@ -20,6 +20,7 @@ import os
 import resource
 import selectors
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -38,6 +39,7 @@ from kingslayer.clusters.agent.machine import Machine, Part
 from kingslayer.clusters.agent.output import LineArrivals, Output
 from kingslayer.clusters.agent.prepared_files import collect
 from kingslayer.clusters.agent.processes import (
+    HARNESS_SOCKET,
     AgentRefusal,
     adopt_orphans,
     judge,
@@ -53,6 +55,7 @@ from kingslayer.clusters.agent.rights import (
     server_user,
     spawn,
 )
+from kingslayer.clusters.agent.wakeups import lazy_children
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -79,6 +82,7 @@ class NodeAgent:
         self.enter_host: Callable[[], None] | None = None
         self.search_path = ""
         self.has_raw_sockets = False
+        self.wakes_lazily = False
         self.half_line = b""
         self.ending = False
 
@@ -96,7 +100,7 @@ class NodeAgent:
         selector = self.machine.selector
         selector.register(0, selectors.EVENT_READ, self.take_requests)
         selector.register(wakeup_read, selectors.EVENT_READ, lambda: os.read(wakeup_read, 4096))
-        self.reply({"hello": {"pid": os.getpid(), "python": sys.version.split()[0]}})
+        self.greet()
 
         with contextlib.ExitStack() as at_the_end:  # every step runs, even if others fail
             at_the_end.callback(self.close_parts)
@@ -111,6 +115,15 @@ class NodeAgent:
                     key.data()
                 idle_since_ns = time.monotonic_ns()
                 self.machine.reap()
+
+    def greet(self) -> None:
+        """Send the first line. If the harness offers a socket, that then takes the place of stdin and stdout."""
+        with socket.socket(socket.AF_UNIX) as direct:
+            is_connected = direct.connect_ex(HARNESS_SOCKET) == 0
+            self.reply({"hello": {"pid": os.getpid(), "python": sys.version.split()[0]}})
+            if is_connected:
+                os.dup2(direct.fileno(), 0)
+                os.dup2(direct.fileno(), 1)
 
     def tick(self) -> float:
         """Let every part do what is due; return the seconds until the next time."""
@@ -131,7 +144,10 @@ class NodeAgent:
 
     def take_requests(self) -> None:
         """Answer the requests that have arrived."""
-        chunk = os.read(0, 1 << 20)
+        try:
+            chunk = os.read(0, 1 << 20)
+        except ConnectionResetError:  # the harness has ended without reading a reply
+            chunk = b""
         if not chunk:
             self.end()
         *lines, self.half_line = (self.half_line + chunk).split(b"\n")
@@ -260,6 +276,7 @@ class NodeAgent:
         self.machine.close_output()
         self.machine.release_image()
         self.has_raw_sockets = False
+        self.wakes_lazily = False
         self.arrivals.clear()
         self.machine.ends.clear()
         if self.machine.children:
@@ -348,7 +365,8 @@ class NodeAgent:
             keeps_raw_sockets = self.has_raw_sockets and not users.has_account
             options["become"] = become_server_with_raw_sockets if keeps_raw_sockets else users.become
             if root is None:
-                machine.server = machine.spawn(argv, machine.folder, first=self.enter_host, **options)
+                with lazy_children() if self.wakes_lazily else contextlib.nullcontext():
+                    machine.server = machine.spawn(argv, machine.folder, first=self.enter_host, **options)
             else:
                 machine.server = spawn_in(machine, root, users, argv, **options)
                 self.server_env = env
@@ -429,6 +447,10 @@ class NodeAgent:
     def do_allow_raw_sockets(self) -> None:
         """See `RemoteNode.allow_raw_sockets`."""
         self.has_raw_sockets = True
+
+    def do_wake_lazily(self) -> None:
+        """See `RemoteNode.wake_lazily`."""
+        self.wakes_lazily = True
 
     def do_written(self, mount: str) -> list[str]:
         """Return the files that the server has written in its copy of a mount."""

@@ -19,6 +19,8 @@ PR_SET_CHILD_SUBREAPER = 36
 
 OUTPUT_BYTES = 32 << 10
 """How much is kept of the last output of a server that exits by itself: enough for a panic with its stack trace."""
+HARNESS_SOCKET = "/run/kingslayer-harness"
+"""Where the agent of a container finds the harness; see backends/bypass.py."""
 OWNERS = ".kingslayer-owners"
 """At the top of an unpacked image: a JSON list with the path, user, group and mode of each file that has lost them."""
 

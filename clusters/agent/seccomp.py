@@ -138,6 +138,13 @@ class Seccomp:
                 self.names[number] = name
                 self.takers.setdefault(name, []).append(take)
 
+    def unwatch(self, take: Callable[[SystemCall], bool]) -> None:
+        """Undo `watch`. Later children make the calls that nobody else watches without asking."""
+        for takers in self.takers.values():
+            if take in takers:
+                takers.remove(take)
+        self.names = {number: name for number, name in self.names.items() if self.takers[name]}
+
     def spawn(self, argv: list[str], folder: str, **options: Any) -> subprocess.Popen[bytes]:
         """Start a child as `rights.spawn` does, and listen to its calls."""
         agent_end, child_end = socket.socketpair()

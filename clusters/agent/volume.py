@@ -70,7 +70,8 @@ class Volume:
     def mount(self) -> None:
         """Mount the file system; this replays its journal."""
         # By default ext4 flushes a file that replaces another one. POSIX does not promise that, and it hides lost data.
-        options = f"commit={COMMIT_S},errors=remount-ro,noauto_da_alloc"
+        # `cut` keeps all that has reached the loop device, so no barrier need push it on to the host's disk.
+        options = f"commit={COMMIT_S},errors=remount-ro,noauto_da_alloc,barrier=0"
         call("mount", self.device.encode(), self.folder.encode(), b"ext4", NOATIME, options.encode())
         self.mounted = True
 

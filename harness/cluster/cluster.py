@@ -223,6 +223,7 @@ class Cluster:
         replaces_nodes: bool = False,
         facets: Collection[str] = (),
         relays_statements: bool = False,
+        delays_flushes: bool = True,
         spares: int = 0,
     ) -> None:
         """Erase the nodes, start the system on them, and wait until it serves.
@@ -234,6 +235,7 @@ class Cluster:
             replaces_nodes: whether the run's faults will replace nodes, for which some systems boot differently.
             facets: the groups of operations that the run uses. Some systems try them out during the boot.
             relays_statements: whether the nodes reach their services through the relay of the fault `statement`.
+            delays_flushes: whether a fault may delay the servers' flushes. Each of them then goes through an agent.
             spares: how many of the last nodes are not started.
 
         Raises:
@@ -253,6 +255,9 @@ class Cluster:
             self.system.probed_facets = facets
         await move_back(self)
         await asyncio.gather(*(node.wipe() for node in self.machines.values()))
+        if not delays_flushes:
+            remote = [node for node in self.machines.values() if isinstance(node, RemoteNode)]
+            await asyncio.gather(*(node.forgo_flush_delays() for node in remote))
         if self._client_names:
             self._client_names.begin()
 

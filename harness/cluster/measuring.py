@@ -25,13 +25,13 @@ from kingslayer.harness.run.signals.hooks import is_users
 from kingslayer.harness.run.signals.interrupt import unless
 from kingslayer.harness.run.store import NODES
 from kingslayer.history.effects import GROW, Effect
-from kingslayer.nemesis import FAMILIES
+from kingslayer.nemesis import FAMILIES, parts_for
 from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER
 from kingslayer.nemesis.scenarios.over_store import Round
 from kingslayer.options.config import RunConfig
 from kingslayer.reports.words import amount
 from kingslayer.workloads import Workload
-from kingslayer.workloads.growth import Growth
+from kingslayer.workloads.growth import Capacity, Growth
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 from kingslayer.workloads.scripts.times import now_s
 from kingslayer.workloads.workload import traits_of
@@ -89,6 +89,9 @@ class Measuring:
         bulk = traits_of(workload).bulk
         if not steps or bulk is None:
             return None
+
+        if item_bytes := getattr(self._cluster.system, "accepts_bytes", 0):
+            return Growth(bulk, Capacity(bulk.parts[0], item_bytes), self._config.seed)
 
         scratch = make_scratch()
         probe = CapacityProbe(self._cluster, scratch.workload, scratch.client, self._boot_anew)
@@ -210,6 +213,7 @@ class Measuring:
                 facets=self._facets,
                 spares=config.spare,
                 relays_statements="statement" in self._families,
+                delays_flushes="flush_delay" in parts_for(self._families, lacks=()),
             )
             await unless(run.stop, boot)
         except (ClusterError, ContractError) as error:

@@ -14,6 +14,7 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.facets import Facet
 from kingslayer.api.protocols import Node, NodeDigest, NodeStatus
 from kingslayer.api.system_info import SystemInfo
+from kingslayer.clusters.backends.remote_node import RemoteNode
 from kingslayer.clusters.packages.installed import Installed
 from kingslayer.clusters.systems.etcd import gateway
 from kingslayer.clusters.systems.etcd.access import ClusterCredentials
@@ -107,6 +108,8 @@ class Etcd(MemberChanges, UpgradeSystem):
             '"msg":"listener failed","error":"server is stopping"',  # a member that was removed may end so
         ),
     )
+    accepts_bytes = 200_000
+    """It stores values of this size, and more of them than any run writes. So no run has to find that out."""
     oldest = OLDEST
     program = PROGRAM
     tunable: ClassVar = {
@@ -193,6 +196,8 @@ class Etcd(MemberChanges, UpgradeSystem):
         members = {node.name: self.host(node) for node in nodes}
         self.commands = {node.name: self.command(node, members, token) for node in nodes}
         for node in nodes:
+            if isinstance(node, RemoteNode):
+                await node.wake_lazily()
             await self.start(node)
             # One after the other: a member asks the others for their version, and blocks for four seconds if one
             # is just starting.

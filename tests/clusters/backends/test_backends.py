@@ -395,3 +395,29 @@ asyncio.run(main())
 def test_a_node_may_open_as_many_files_as_its_hard_limit_allows() -> None:
     """A low soft limit, as Docker Engine 29 sets it, does not reach the server."""
     assert subprocess.check_output([sys.executable, "-c", FEW_FILES], text=True, timeout=60).split() == ["900"]
+
+
+TIMERS = "import os; print(open('/proc/self/timerslack_ns').read().strip(), os.sched_getscheduler(0), 'end')"
+
+
+async def lazy_wakeups(_: Backend, nodes: Nodes) -> None:
+    node = nodes[0]
+
+    async def has_ended() -> bool:
+        return await node.state() == "dead"
+
+    async def timers() -> list[bytes]:
+        await node.start(["python3", "-c", TIMERS])
+        await until(has_ended, "the server has printed its timers")
+        return (await node.read("server.log")).split()
+
+    usual = await timers()
+    await node.wipe()
+    await node.wake_lazily()
+    assert await timers() == [b"2000000", b"%d" % os.SCHED_BATCH, b"end"] != usual
+    await node.wipe()
+    assert await timers() == usual
+
+
+def test_servers_wake_lazily_only_until_the_next_wipe(on_backend: Run) -> None:
+    on_backend(lazy_wakeups, nodes=1)

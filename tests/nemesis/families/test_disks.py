@@ -157,6 +157,22 @@ def test_flushes_of_the_server_are_held_for_a_while(on_backend: Run) -> None:
     on_backend(held_flushes, nodes=1, parts=DISKS)
 
 
+async def forgone_delays(backend: Backend, nodes: Nodes) -> None:
+    node = nodes[0]
+    await node.forgo_flush_delays()
+    await node.start(["python3", "-c", FLUSHER])
+    with pytest.raises(ClusterError, match="without faults of its disk"):
+        await node.flush_delay.set(300)
+
+    await node.wipe()
+    await held_flushes(backend, nodes)
+
+
+def test_a_run_that_has_forgone_slow_disks_cannot_pretend_to_have_one(on_backend: Run) -> None:
+    """The next run on these machines can delay flushes again."""
+    on_backend(forgone_delays, nodes=1, parts=DISKS)
+
+
 async def held_submissions(_: Backend, nodes: Nodes) -> None:
     node = nodes[0]
 
