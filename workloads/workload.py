@@ -85,6 +85,7 @@ class Traits(NamedTuple):
         bulk: how the workload stores much data for the fault `grow`.
         each_operation: returns the step of the final phase that tries each operation.
         needs_company: the operations that may get no answer while only one client sends them.
+        only_probes: the operations change nothing and are not compared, so few suffice while a fault lasts.
     """
 
     stores: Sequence[str] = ()
@@ -98,6 +99,7 @@ class Traits(NamedTuple):
     bulk: Bulk | None = None
     each_operation: Callable[[], Generator] | None = None
     needs_company: Sequence[str] = ()
+    only_probes: bool = False
 
     def is_write(self, call: Call) -> bool:
         """Return whether the success of this call leaves state that a fault can destroy."""

@@ -353,6 +353,7 @@ class WorkloadSubject(Subject):
             self._has_failed_heal,
             self.shared.source.gates,
             self.barrier,
+            lambda: setting.watcher.successions,
             self._recovery_s,
             self._lease_s,
         )

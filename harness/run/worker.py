@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -473,6 +474,7 @@ class Drive:
             # The nemesis has no route and no timeout.
             self._workers.append(Worker(context, None, lambda _: nemesis, recorder, None))
         self._waiting: dict[asyncio.Future[None], None] = {}  # an ordered set; see `wake`
+        self._alarms: dict[int, asyncio.Future[None]] = {}  # by worker, for its latest wait
         self._is_over = False
         self._latest: Worker | None = None  # the worker whose operation has ended last
         self._unfinished = 0  # workers for which the generator has not ended
@@ -626,7 +628,7 @@ class Drive:
                 context.changed = False
                 self.wake()
             if type(step) is Wait:
-                await self._wait(step, context.time_ns)
+                await self._wait(step, context)
                 continue
             if step is None:
                 break
@@ -656,13 +658,9 @@ class Drive:
         self._unfinished -= 1
         self.wake()
 
-    async def _wait(self, wait: Wait, now_ns: int) -> None:
+    async def _wait(self, wait: Wait, context: Context) -> None:
         """Wait as the generator asks. An early or unlimited wait ends when another worker has made progress."""
-        seconds = (wait.until_ns - now_ns) / SECOND_NS if wait.until_ns < FOREVER_NS else None
-        if seconds is not None and not wait.early:
-            await asyncio.sleep(seconds)
-            return
-
+        seconds = (wait.until_ns - context.time_ns) / SECOND_NS if wait.until_ns < FOREVER_NS else None
         if seconds is None:
             self._blocked += 1
         do_all_wait_forever = self._blocked == self._unfinished
@@ -672,10 +670,11 @@ class Drive:
                 "fix the workload's generator: one of its phases never ends",
             )
 
-        # Each request of a script wakes all idle workers twice. An Event with `asyncio.timeout` costs several times as
-        # much as this bare future.
+        # An Event with `asyncio.timeout` costs several times as much as this bare future.
         woken = self._loop.create_future()
-        self._waiting[woken] = None
+        self._alarms[context.worker] = woken
+        if seconds is None or wait.early:
+            self._waiting[woken] = None
         timer: asyncio.Handle | None = None
         if seconds is not None and seconds > 0:
             timer = self._loop.call_later(seconds, _resolve, woken)
@@ -695,14 +694,21 @@ class Drive:
         self._waiting.clear()
         self._blocked = 0
 
+    def wake_one(self, worker: int) -> None:
+        """Let one worker ask the generator again, if it waits for a limited time."""
+        if worker in self._alarms:
+            _resolve(self._alarms[worker])
+
     async def _tick(self) -> None:
         """Cancel late operations, and write events to the file every FLUSH_S."""
         recorder = self._recorder
         flush_ns = int(FLUSH_S * SECOND_NS)
         flushed_ns = 0
         next_deadline_ns = 0
+        now_ns = 0
         while True:
-            await asyncio.sleep(TICK_S)
+            due_s = (min(next_deadline_ns, flushed_ns + flush_ns) - now_ns) / SECOND_NS
+            await asyncio.sleep(TICK_S * max(1, math.ceil(due_s / TICK_S)))
             now_ns = recorder.now_ns()
             if now_ns >= next_deadline_ns:
                 # Scan the workers again only at the earliest deadline. No new operation can be due before that.

@@ -57,6 +57,8 @@ class Gates:
         delay_s: how much later than planned the faults now come.
         injected: the faults whose injection has ended, whether or not they are healed.
         is_abandoned: no further fault begins, and the active ones wait for no write.
+        under_way: the kind of each fault whose injection, wait or heal has begun and not ended.
+        edges: how often such a call has begun or ended.
     """
 
     closed: set[int]
@@ -65,6 +67,8 @@ class Gates:
     delay_s: float = 0.0
     injected: set[int] = field(default_factory=set)
     is_abandoned: bool = False
+    under_way: dict[int, str] = field(default_factory=dict)
+    edges: int = 0
 
     @classmethod
     def of(cls, schedule: Schedule, time_limit_s: float) -> Gates:
@@ -292,6 +296,8 @@ class _Source(Source):
             self._pending.pop(fault, None)
             return self.next(context)  # this fault no longer fits the run, and was skipped
         context.on_end.append(partial(self._ended, fault, context))
+        self._gates.under_way[fault.step.fault] = fault.step.kind
+        self._gates.edges += 1
         return fault.call(now_s)
 
     def _skip_the_rest(self) -> None:
@@ -323,6 +329,8 @@ class _Source(Source):
 
     def _ended(self, fault: _FaultProgress, context: Context, outcome: EventType) -> None:
         """Advance a fault whose call has completed, and tell the run about its progress through the gates."""
+        del self._gates.under_way[fault.step.fault]
+        self._gates.edges += 1
         planned_s = self._pending.pop(fault, None)
         if fault.state == "awaiting_write":
             self._written_s = planned_s

@@ -44,7 +44,7 @@ class LeadershipWorkload:
     facets: Sequence[str] = (NAME,)
     options: Mapping[str, Sequence[str]] = MappingProxyType({})
     # Faults wait until an operation in `stores` has succeeded. Here that means that a leader was found.
-    traits = Traits(stores=(FIND,))
+    traits = Traits(stores=(FIND,), only_probes=True)
     client = LeadershipClient
 
     def __init__(self, options: Mapping[str, Any]) -> None:

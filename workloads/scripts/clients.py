@@ -49,6 +49,10 @@ class _Order(NamedTuple):
     answer: asyncio.Future[Answer]
 
 
+Wake = Callable[[int], None]
+"""Lets the worker with this number ask for a call."""
+
+
 class ScriptClient:
     """One worker, as scripts see it. After an unknown outcome it goes on as a new process.
 
@@ -62,7 +66,7 @@ class ScriptClient:
     """
 
     def __init__(
-        self, context: Context, wake: Callable[[], None], holders: defaultdict[object, dict[type, Any]] | None = None
+        self, context: Context, wake: Wake, holders: defaultdict[object, dict[type, Any]] | None = None
     ) -> None:
         self.worker = context.worker
         self.roles = 0
@@ -96,7 +100,7 @@ class ScriptClient:
         """Let the present process make a call."""
         assert self._turn.locked()
         self._order = _Order(call, self.process, asyncio.get_running_loop().create_future())
-        self._wake()
+        self._wake(self.worker)
         return await self._order.answer
 
     async def deliver(self, call: Call, nodes: int) -> Answer:

@@ -18,7 +18,7 @@ from kingslayer.checkers.races import RACE
 from kingslayer.generator.base import Context, Source, Wait, shared_wait
 from kingslayer.history.op import Call
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, least_busy
+from kingslayer.workloads.scripts.clients import PATIENT_S, Pool, ScriptClient, Wake, least_busy
 from kingslayer.workloads.scripts.given import given_script
 from kingslayer.workloads.scripts.options import ACROSS_FAULTS, Mode
 from kingslayer.workloads.scripts.play import Journal, Play, Stage, within
@@ -41,7 +41,7 @@ COPIES: Final = 6
 """How many given scripts are played side by side. If there are fewer, copies fill the places, on other nodes."""
 RACE_COPIES: Final = 60
 """How often a given race is played, if the time allows."""
-_IDLE_NS: Final = SECOND_NS // 4
+_IDLE_NS: Final = SECOND_NS
 
 
 def script_workers(source: ScriptSource, clients: int, nodes: int) -> range:
@@ -99,7 +99,7 @@ class Player:
         self._contexts[context.worker] = context
         self.busy.discard(context.worker)
         if client := self._clients.get(context.worker):
-            return client.fetch() or shared_wait(context.time_ns + _IDLE_NS, early=True)
+            return client.fetch() or shared_wait(context.time_ns + _IDLE_NS)
 
         is_set_aside = context.worker in self._workers and self.source.mode is not Mode.SOME
         if self.is_quiet or is_set_aside:
@@ -109,8 +109,8 @@ class Player:
             self.busy.add(context.worker)
         return action
 
-    async def run(self, wake: Callable[[], None], nodes: int, rate: Callable[[], float], *, has_faults: bool) -> None:
-        """Keep the scripts going until `finish` is called. `wake` lets the waiting workers ask for a call."""
+    async def run(self, wake: Wake, nodes: int, rate: Callable[[], float], *, has_faults: bool) -> None:
+        """Keep the scripts going until `finish` is called."""
         source = self.source
         await until(lambda: self._contexts.keys() >= {*self._workers})
 

@@ -89,9 +89,8 @@ class LoggedRoles:
         leads = self._is_recent(log.worked_s) if self._leads_by_work else log.leads
         return NodeStatus("leader", None, node.name) if leads else NodeStatus("follower", None, None)
 
-    async def is_working(self, node: Node) -> bool:
-        """Return whether a node has logged work lately. Raises as `ask` does."""
-        await self.ask(node)
+    def is_working(self, node: Node) -> bool:
+        """Return whether a node has logged work lately, as far as `ask` has read its log."""
         return self._is_recent(self._logs[node.name].worked_s)
 
     async def measure_work(
@@ -172,11 +171,12 @@ class LeaderFinder:
         """
         try:
             status = await self._ask(self._node)
-            is_idle = self._work is not None and not await self._work.is_working(self._node)
+            if self._work and self._ask != self._work.ask:  # the status has not come from the log
+                await self._work.ask(self._node)
         except OSError as error:
             raise Definite(str(error) or "no answer") from None
         if status.role != "leader":
             raise NotLeader(leader=status.leader)
-        if is_idle:
+        if self._work and not self._work.is_working(self._node):
             raise Definite("it leads, but logs no work")
         return status.term

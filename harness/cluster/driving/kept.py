@@ -37,7 +37,7 @@ class KeptPlays(SpareState, Generator, Source):
         super().__init__(nodes)
         self._kept = kept
         self._drive = usual.beside(CLIENTS, CALL_S)
-        clients = [ScriptClient(context, self._drive.wake) for context in self._drive.contexts]
+        clients = [ScriptClient(context, self._drive.wake_one) for context in self._drive.contexts]
         self._pool = Pool(clients, nodes=1, rate=lambda: 0.0, holds_many=False)
         for holder in self._pool.holders:
             holder.roles = 1  # it counts as having a role already, so it never probes
@@ -58,7 +58,7 @@ class KeptPlays(SpareState, Generator, Source):
 
     def next(self, context: Context) -> Call | Wait:
         """Return the call that the script has handed to a client."""
-        return self._pool.clients[context.worker].fetch() or Wait(context.time_ns + SECOND_NS, early=True)
+        return self._pool.clients[context.worker].fetch() or Wait(context.time_ns + SECOND_NS)
 
     async def _visit(self, node: str) -> bool:
         """Take a new hold on a node, and then probe the previous hold. Return whether both steps were conclusive.

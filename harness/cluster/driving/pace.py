@@ -41,10 +41,11 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.checkers.every_run.progress import GaveUp
 from kingslayer.checkers.every_run.stats import OK_MIN
 from kingslayer.generator import Generator, stagger
-from kingslayer.generator.base import Context, Source, Wait, shared_wait
+from kingslayer.generator.base import FOREVER_NS, Context, Source, Wait, shared_wait
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.driving.barrier import Barrier, Stage
 from kingslayer.harness.cluster.driving.load import Load, Meter
+from kingslayer.harness.cluster.driving.need import BEFORE_FAULT_S, Need, probe_rate
 from kingslayer.harness.cluster.driving.scripts import strike_of
 from kingslayer.harness.cluster.driving.steering import RequestSteering
 from kingslayer.harness.cluster.driving.throttle import Throttle
@@ -94,11 +95,7 @@ OK_SHARE: Final = 0.25
 EXPOSED_S: Final = 0.5
 """Clients only add data for this long before a power cut is due, and then stop for as long, since it may be late."""
 REST_AFTER_S: Final = 1.0
-RESTING_RATE: Final = 5.0
-"""On a shared cluster, the usual load falls to this rate soon after each recovery, until the next fault is near.
-
-That time belongs to the scripts of all workloads, and the load would only slow them down.
-"""
+"""The load stays full for at least this long after the baseline, and after each recovery."""
 FINAL_TIMEOUT_S: Final = 3.0
 FINAL_TIMEOUT_FACTOR: Final = 20
 """The operation timeout in the final phase, as a multiple of the healthy latency. FINAL_TIMEOUT_S is the minimum."""
@@ -111,6 +108,7 @@ class Pace:
         boot_s: how long the cluster took to start.
         acknowledged: called after each successful write, with the seconds that it took and its node.
         is_disturbed: returns whether a fault is active.
+        successions: returns how often another node was seen to lead.
         recovery_s: returns how long the serving clock needs to prove that a healed cluster is stuck.
         lease_s: how long an old leader's lease may keep a healed cluster from serving.
 
@@ -119,7 +117,7 @@ class Pace:
         load: the current rate and timeout.
         time_limit_s: that of the plan, until the remaining faults are skipped.
         is_holding: the clients must go on, even after the time limit.
-        rests_from_s: the time from which the usual load has at most RESTING_RATE.
+        need: says when the usual load rests.
         silent_clocks: those of the restarted nodes that never served. No fault follows, since it might cure them.
     """
 
@@ -137,6 +135,7 @@ class Pace:
         has_failed_heal: Callable[[], bool],
         gates: Gates,
         barrier: Barrier,
+        successions: Callable[[], int],
         recovery_s: Callable[[], float],
         lease_s: float = 0.0,
     ) -> None:
@@ -149,12 +148,13 @@ class Pace:
         self._reach = partial(barrier.reach, config.workload)
         self._acknowledged = acknowledged
         self._is_write = traits_of(workload).is_write
+        self._only_probes = traits_of(workload).only_probes
         self.config = config
         self.time_limit_s = config.time_limit_s
         self.gates = gates
         self.traffic = cluster.traffic
         self.player = player
-        self.rests_from_s = math.inf
+        self.need = Need(gates, lambda: successions() + sum(node.starts for node in cluster.nodes.values()))
         self.silent_clocks: dict[str, recovery.NodeClock] = {}
         self.growth: Growth | None = None
         self.steering: RequestSteering | None = None
@@ -173,8 +173,10 @@ class Pace:
         self.load = Load(config, self._meter, adapts_rate=plan.adapts.rate, adapts_timeout=plan.adapts.op_timeout)
         self.certainty = Certainty(run, cluster, is_virtual=recovery.is_virtual(config))
         self._has_settled = asyncio.Event()
+        self._is_disturbed = is_disturbed
         self._is_relaxed = False
         self._is_slowed = False
+        self._lacks_evidence = False
 
         # A correct system may refuse operations for all of these times, for example until an old lock has expired.
         self._patience_s = PATIENCE_S + stuck_after_s(workload) + traits_of(workload).delay_s + lease_s
@@ -201,7 +203,8 @@ class Pace:
         if self.player:
             if self.player.asks_sides:
                 self.player.sides = Sides(self._cluster.names, drive)
-            await self.player.run(drive.wake, self.config.nodes, lambda: self.load.rate, has_faults=bool(self._steps))
+            has_faults = bool(self._steps)
+            await self.player.run(drive.wake_one, self.config.nodes, lambda: self.load.rate, has_faults=has_faults)
 
     async def follow_cluster(self) -> None:
         """Adapt the load for the rest of the run, once `lead` has measured the healthy cluster."""
@@ -226,7 +229,6 @@ class Pace:
         await self._release_faults(begin_s, shortened)
         await direct(drive, self)
 
-        self.rests_from_s = math.inf
         await self._gather_evidence()
         await self._await_late_faults()
         if self.player:
@@ -252,6 +254,7 @@ class Pace:
                 continue
             if position == 0:
                 await self.await_baseline()
+                self._rest_after(begin_s + step.start_s - self._now_s())
             else:
                 await self._await_recovery(self._steps[:position])
 
@@ -312,7 +315,28 @@ class Pace:
     async def _end_rest(self, faults_done: int) -> None:
         """Resume the full load when all scripts on the cluster are ready for their last steps before a fault."""
         await self._reach(Stage.AT_CUE, faults_done)
-        self.rests_from_s = math.inf
+        if self._only_probes:
+            return
+        was_resting = self.is_resting(self._now_s())
+        self.need.waits_from_s = math.inf
+        if was_resting and not (self.player and self.player.is_quiet):
+            await asyncio.sleep(BEFORE_FAULT_S)
+
+    def _rest_after(self, planned_s: float) -> None:
+        """Let the load rest after its planned time, if scripts hold up the next fault."""
+        if self._only_probes:
+            self.need.waits_from_s = min(self.need.waits_from_s, self._now_s() + REST_AFTER_S)
+        elif (self._scripts or self._barrier.is_shared) and not self.has_given_up:
+            self.need.waits_from_s = self._now_s() + max(REST_AFTER_S, planned_s)
+
+    def is_resting(self, now_s: float) -> bool:
+        """Return whether the usual load only probes now. A rate that the user has set holds throughout."""
+        return self.plan.adapts.rate and not self._lacks_evidence and self.need.is_resting(now_s)
+
+    def wake_clients(self) -> None:
+        """Let all waiting clients ask for their next call."""
+        for worker in range(self.config.concurrency):
+            self._drive.wake_one(worker)
 
     async def read_back(self) -> None:
         """Read back the canary or kept hold from before the last fault, unless `lead` has done so.
@@ -389,8 +413,8 @@ class Pace:
             self._may_be_stuck = self.has_given_up
         if self.growth and not self.has_given_up and any(step.params.get("asks") for step in earlier):
             await self.growth.ask_again()
-        if self._barrier.is_shared and not self.has_given_up:
-            self.rests_from_s = self._now_s() + REST_AFTER_S
+        healed_s = max(step.stop_s for step in earlier)
+        self._rest_after(min((step.start_s for step in self._steps[len(earlier) :]), default=healed_s) - healed_s)
         if self._scripts and not self.has_given_up:
             await self._end_strike(self._scripts, after)
 
@@ -531,8 +555,10 @@ class Pace:
         end_s = self._now_s() + self.time_limit_s + self._patience_s
         while counts["ok"] < wanted or self._meter.lacks_a_success():
             if self._now_s() >= end_s or self.has_given_up:
-                return
+                break
+            self._lacks_evidence = not self._is_disturbed()
             await asyncio.sleep(POLL_S)
+        self._lacks_evidence = False
 
     def needs_overtime(self, overtime_s: float) -> bool:
         """Return whether the clients go on after the time limit, because only chance has left too few successes."""
@@ -648,6 +674,7 @@ class _PacedSource(Source):
     def __init__(self, pace: Pace, inner: Generator, random: Random) -> None:
         self._pace = pace
         self._start_ns = -1
+        self._has_ended = False
         config = pace.config
         # Both sources draw from one stream of operations, because `inner` resumes. So `next` may switch at any time.
         limited = stagger(1 / config.rate, inner, config.burst_s) if config.rate else inner
@@ -673,13 +700,16 @@ class _PacedSource(Source):
             end_ns = max(end_ns, now_ns + int(READY_POLL_S * SECOND_NS))
         is_cut_short = pace.certainty.has_ended_wait or (pace.gates.is_abandoned and not pace.is_holding)
         if now_ns >= end_ns or is_cut_short:
+            if not self._has_ended:
+                self._has_ended = True
+                pace.wake_clients()
             return None
         if pace.traffic.stops:  # a fault or a check has paused the clients
             return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
 
         rate = pace.load.rate
-        if now_ns >= pace.rests_from_s * SECOND_NS and pace.plan.adapts.rate:
-            rate = min(rate, RESTING_RATE)
+        if pace.is_resting(now_ns / SECOND_NS):
+            rate = probe_rate(rate)
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         if pace.growth and pace.growth.has_calls:
@@ -692,6 +722,11 @@ class _PacedSource(Source):
             action = source.next(context)
         if type(action) is Call:
             pace.traffic.calls += 1
-        elif type(action) is Wait and action.until_ns > end_ns:
+        elif type(action) is Wait and action.until_ns > end_ns and _watches_for_end(context, action):
             return shared_wait(end_ns, action.early)
         return action
+
+
+def _watches_for_end(context: Context, wait: Wait) -> bool:
+    """Return whether a wait is cut off at the run's present end. The first client does that, and wakes the others."""
+    return context.worker == 0 or wait.until_ns >= FOREVER_NS

@@ -16,7 +16,7 @@ from kingslayer.harness.bugs.sightings import sightings_of
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.cluster import Cluster
 from kingslayer.harness.cluster.configure import configure
-from kingslayer.harness.cluster.driving import pace
+from kingslayer.harness.cluster.driving import need, pace
 from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.harness.cluster.planning.beside import configs_beside, with_scenario_options
 from kingslayer.harness.cluster.standing import StandingCluster
@@ -255,5 +255,6 @@ def test_the_usual_load_rests_between_the_faults(tmp_path, monkeypatch):
     def calls_in_a_second(begin_s):
         return sum(begin_s <= time_s < begin_s + 1 for time_s in calls_s)
 
-    assert calls_in_a_second(pause.end_ns / 1e9 + pace.REST_AFTER_S + 0.5) <= 2 * pace.RESTING_RATE
-    assert calls_in_a_second(kill.inject_ns / 1e9 - 0.2) > 2 * pace.RESTING_RATE
+    rest_s = pause.end_ns / 1e9 + max(pace.REST_AFTER_S, need.AFTER_EDGE_S)
+    assert calls_in_a_second(rest_s + 0.5) <= 2 * need.PROBE_RATE_MIN
+    assert calls_in_a_second(kill.inject_ns / 1e9 - 0.2) > 2 * need.PROBE_RATE_MIN
