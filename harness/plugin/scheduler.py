@@ -18,7 +18,7 @@ from kingslayer.harness.session.pool.pool import MANY_RUNS
 from kingslayer.platforms.needs import require_posix
 
 FLAG: Final = "--cluster-scheduler"
-JOBS_MAX: Final = 8
+JOBS_MAX: Final = 16
 """The maximum number of parallel clusters. More would save little time, and could exhaust memory at start-up."""
 _FLEET: Final = pytest.StashKey[Fleet]()
 
@@ -41,9 +41,9 @@ def jobs_of(config: pytest.Config) -> int | None:
     return int(jobs) if jobs else None
 
 
-def headroom() -> Headroom:
+def headroom(*, is_single_node: bool = False) -> Headroom:
     """Return what lets the number of clusters follow the machine's load."""
-    return Headroom(cpus(), jobs_max=JOBS_MAX)
+    return Headroom(cpus(), jobs_max=JOBS_MAX, is_single_node=is_single_node)
 
 
 def log(line: str) -> None:

@@ -154,7 +154,9 @@ class SuiteTests:
             pool = InlinePool(functools.partial(here.execute, keeps_valid=keeps_valid))
         else:
             jobs = self._jobs if is_side_by_side else 1
-            headroom = None if jobs or self._address else scheduler.headroom()
+            config = self.cluster.under_test.config
+            is_single_node = config.nodes == 1 and not is_virtual(config)
+            headroom = None if jobs or self._address else scheduler.headroom(is_single_node=is_single_node)
             parts = self.cluster.under_test.catalog.parts
             child_pool = scheduler.executor_of(self._config, jobs or 1).pool(
                 self.cluster.store, scheduler.log, headroom, reuses=True, keeps_valid=keeps_valid, usual_parts=parts

@@ -1,7 +1,8 @@
 """Adapts the number of concurrent clusters to the machine's load. A cluster mostly waits, so several fit on a CPU.
 
-It begins with one cluster for each CPU. On Linux it adds more while CPUs are idle and memory is free, up to four for
-each CPU. It removes one when a run stalls, down to one for every two CPUs. `--jobs` sets a fixed number.
+It begins with one cluster for each CPU, or two if the suite tests a single node. On Linux it adds more while CPUs are
+idle and memory is free, up to eight for each CPU. It removes one when a run stalls, down to one for every two CPUs.
+`--jobs` sets a fixed number.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ BUSY_LOW: Final = 0.7
 BUSY_HIGH: Final = 0.92
 """The CPU utilization above which one cluster fewer runs in parallel, down to one per CPU.
 
-Below BUSY_LOW, clusters are added: one for every two CPUs, but at least one.
+Below BUSY_LOW, as many clusters are added as would bring it there, at least one. Their number at most doubles.
 """
-JOBS_PER_CPU_MAX: Final = 4
+JOBS_PER_CPU_MAX: Final = 8
 FREE_BYTES_MIN: Final = 2 << 30
 CALM_S: Final = 60.0
 """How long to wait before raising the concurrency again after a run has stalled."""
@@ -95,13 +96,21 @@ class Headroom:
     Args:
         look: samples the machine's load.
         jobs_max: a limit besides the one for each CPU.
+        is_single_node: whether each cluster has one node. Twice as many then begin.
 
     Attributes:
         jobs: the present number of runs at a time.
     """
 
-    def __init__(self, cpus: int, look: Callable[[], MachineLoad] = look, jobs_max: float = math.inf) -> None:
-        self.jobs = cpus
+    def __init__(
+        self,
+        cpus: int,
+        look: Callable[[], MachineLoad] = look,
+        jobs_max: float = math.inf,
+        *,
+        is_single_node: bool = False,
+    ) -> None:
+        self.jobs = 2 * cpus if is_single_node else cpus
         self._jobs_max = jobs_max
         self._cpus = cpus
         self._look = look
@@ -123,7 +132,8 @@ class Headroom:
                 if self.jobs > self._cpus:
                     self.jobs -= 1
             elif now.time_s >= self._lowered_s + CALM_S and (busy < BUSY_LOW or self.jobs < self._cpus):
-                self.jobs = min(self.jobs + max(1, self._cpus // 2), JOBS_PER_CPU_MAX * self._cpus)
+                fitting = int(self.jobs * BUSY_LOW / max(busy, BUSY_LOW / 2))
+                self.jobs = min(max(self.jobs + 1, fitting), JOBS_PER_CPU_MAX * self._cpus)
         return int(min(self.jobs, self._jobs_max))
 
     def stalled(self, run_s: float) -> None:

@@ -37,7 +37,10 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
-_CODE: Final = f"import sys; sys.path[:] = sys.argv[4:]; from {__name__} import serve; serve(*map(int, sys.argv[1:4]))"
+_CODE: Final = (
+    "import gc, sys; gc.disable(); sys.path[:] = sys.argv[4:]; "
+    f"from {__name__} import serve; serve(*map(int, sys.argv[1:4]))"
+)
 CLOSE_S: Final = 30.0
 
 Machines = tuple[int, frozenset[str]]
@@ -138,6 +141,7 @@ class Warm:
 def serve(descriptor: int, heartbeat: int, parent_pid: int) -> None:
     """The main loop of the worker process: execute runs until the parent closes the connection."""
     gc.freeze()  # modules live as long as the process, so the collector need never visit them
+    gc.enable()
     runs = _Runs(heartbeat)
 
     def end(*_: object) -> NoReturn:

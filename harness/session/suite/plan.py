@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -25,8 +24,6 @@ from kingslayer.nemesis.scenarios import NODES_FOR_FAILOVER, scenario_in
 
 SCRIPT_LENGTHS: Final = (2, 4, 8)
 """The further runs of a test take these factors on the length of drawn scripts in turn."""
-LONG_RUN: Final = 1.5
-"""A run counts as long if its time limit exceeds this multiple of the median."""
 
 
 class Draw(NamedTuple):
@@ -155,18 +152,17 @@ def arguments_of(test: SuiteTest) -> dict[str, Any]:
 
 
 def long_runs_early(runs: Sequence[Request], lengths_s: Mapping[str, float] = {}) -> list[Request]:
-    """Move the long runs to the front, so that none ends the session alone.
+    """Put the longest runs first, so that none ends the session alone.
 
     The first run keeps its place, because it checks the description for all others. `lengths_s` has the length of each
     test's run, if that is known before the boot.
     """
     first, *others = runs
-    median_s = statistics.median(run.config.time_limit_s for run in runs)
 
-    def length(run: Request) -> tuple[float, bool, bool]:
+    def length(run: Request) -> tuple[float, bool, float]:
         # Faults that wait for scripts take a run far beyond its time limit.
         scenario = scenario_in(run.config.nemesis)
         overruns = bool(scenario and scenario.facts.waits)
-        return lengths_s.get(run.test, 0.0), overruns, run.config.time_limit_s > LONG_RUN * median_s
+        return lengths_s.get(run.test, 0.0), overruns, run.config.time_limit_s
 
     return [first, *sorted(others, key=length, reverse=True)]

@@ -152,6 +152,16 @@ def test_shrinking_gets_only_the_time_that_is_left(monkeypatch):
     assert f"kingslayer shrink {results.tried[2].store}" in results.tried[2].rates[0]
 
 
+def test_jobs_double_while_their_clusters_only_wait():
+    load = MachineLoad(0.0, 0.0, 1e12)
+    room = Headroom(2, lambda: load)
+    jobs = []
+    for _ in range(4):
+        load = MachineLoad(load.time_s + 5, load.busy_s + 5 * room.jobs / 20, 1e12)
+        jobs.append(room.slots())
+    assert jobs == [4, 8, 16, 16]
+
+
 def test_jobs_grow_while_cpus_are_idle_and_fall_after_a_stall():
     """Each job takes a quarter of a CPU here. Without free memory, no job is added."""
     load = MachineLoad(0.0, 0.0, 1e12)
