@@ -30,7 +30,7 @@ RWF_NOWAIT = 8
 
 
 class FlushDelay(Part):
-    """See kingslayer.api.parts.FlushDelay. Every child of the agent that is started after this part is covered.
+    """See kingslayer.api.parts.FlushDelay. It covers the children that the agent starts later, until `forgo`.
 
     Raises:
         AgentRefusal: this kernel cannot do it.
@@ -62,8 +62,8 @@ class FlushDelay(Part):
     def do_count(self) -> int:
         return self.delayed
 
-    def do_forgo(self) -> None:
-        """See `RemoteNode.forgo_flush_delays`."""
+    def forgo(self) -> None:
+        """Leave the flushes of later children alone, until the next heal."""
         self.machine.seccomp.unwatch(self._take)
         self.is_watching = False
 

@@ -25,7 +25,7 @@ import subprocess
 import sys
 import time
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kingslayer.clusters.agent import condition, host_root, identity, log_filter
 from kingslayer.clusters.agent.children import Children
@@ -59,6 +59,8 @@ from kingslayer.clusters.agent.wakeups import lazy_children
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+
+    from kingslayer.clusters.agent.flush_delay import FlushDelay
 
 READ_BYTES_MAX = 4 << 20  # in one reply, before base64
 WAIT_S = 0.2  # for requests, at most
@@ -447,6 +449,10 @@ class NodeAgent:
     def do_allow_raw_sockets(self) -> None:
         """See `RemoteNode.allow_raw_sockets`."""
         self.has_raw_sockets = True
+
+    def do_forgo_flush_delays(self) -> None:
+        """See `RemoteNode.forgo_flush_delays`."""
+        cast("FlushDelay", self.parts["flush_delay"]).forgo()
 
     def do_wake_lazily(self) -> None:
         """See `RemoteNode.wake_lazily`."""
