@@ -24,6 +24,7 @@ pytestmark = pytest.mark.slow
 MODULES = {"errno", "fcntl", "grp", "mmap", "os", "pwd", "resource", "select", "signal", "socket", "time"}
 NEED_LINUX = (
     "clusters/agent/*",
+    "clusters/backends/bypass.py",  # elsewhere, the engine's containers are never nodes of this process
     "clusters/backends/host_view.py",
     "clusters/backends/namespaces.py",
     "clusters/backends/netns.py",

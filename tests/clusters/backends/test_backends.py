@@ -223,9 +223,9 @@ def test_no_docker_run_is_given_up_half_way(monkeypatch: pytest.MonkeyPatch) -> 
     run_id, opened, real_open = f"half{os.getpid():x}", [], AgentConnection.open
 
     async def cut_off() -> None:
-        async def cancel_and_open(*arguments):
+        async def cancel_and_open(*arguments, **options):
             going_up.cancel()
-            opened.append(await real_open(*arguments))
+            opened.append(await real_open(*arguments, **options))
             return opened[-1]
 
         monkeypatch.setattr(AgentConnection, "open", cancel_and_open)
