@@ -36,7 +36,7 @@ def timed(label: str, words: Sequence[str], project: Path, exit_code: int) -> st
     done = subprocess.run(argv, cwd=project, capture_output=True, text=True, check=False)  # noqa: S603
     if done.returncode != exit_code:
         sys.exit(f"{done.stderr}{done.stdout}\n{shlex.join(words)} ended with exit code {done.returncode}")
-    print(f"  {label}: {time.monotonic() - begin_s:.0f} s", flush=True)
+    print(f"  {label}: {time.monotonic() - begin_s:.1f} s", flush=True)
     return done.stdout
 
 
