@@ -158,6 +158,8 @@ def _with_faults(request: Request, topology: Topology, measured: Measurements) -
         planned = _over_store(planned, scenario, request, topology, measured)
     elif scenario:
         planned = _scaled(planned, scenario, request, measured)
+        if _is_open_ended(request) and not topology.may_report_conflicts:
+            planned = _without_conflicts(planned)
     elif setup.drafted.steps and (SCRIPT in config.options or _has_spaced_random_faults(request)):
         planned = _waiting_for_recovery(planned)
 
@@ -276,6 +278,22 @@ def _scaled(planned: Plan, scenario: Scenario, request: Request, measured: Measu
     if measured.takeover and facts.new_leaders:
         planned = _watching(planned, request, _timings(measured).watch_s)
     return _waiting_for_recovery(planned) if facts.waits and measured.holds.cross_faults else planned
+
+
+def _without_conflicts(planned: Plan) -> Plan:
+    """Leave out an episode that only aborts statements for conflicts. It would refuse them, as another one does."""
+    steps = planned.schedule.steps
+    actions = [step.params.get("action") if step.kind == "statement" else None for step in steps]
+    is_one_sweep = len({step.episode for step in steps}) == len(steps) and None not in actions
+    if not (is_one_sweep and "conflict" in actions and "refuse" in actions):
+        return planned
+
+    # The remaining faults move up into the earlier places.
+    kept = [step for step, action in zip(steps, actions, strict=True) if action != "conflict"]
+    moved = tuple(replace(place, params=step.params) for place, step in zip(steps, kept, strict=False))
+    saved_s = steps[-1].stop_s - moved[-1].stop_s
+    config = replace(planned.config, time_limit_s=round(planned.config.time_limit_s - saved_s, 1))
+    return changed(planned, config=config, schedule=replace(planned.schedule, steps=moved))
 
 
 def _measured_failover_s(facts: ScenarioSpec, measured: Measurements) -> float | None:

@@ -44,6 +44,11 @@ class Topology:
         return any(store.system in _MAY_BE_READ for store in self.stores)
 
     @property
+    def may_report_conflicts(self) -> bool:
+        """Whether a store may be PostgreSQL, the only one whose statements a fault can abort for a conflict."""
+        return any(store.system in ("postgres", "") for store in self.stores)
+
+    @property
     def can_aim_at_lease(self) -> bool:
         """Whether a fault can tell the requests about the lease from all others."""
         return self.lease is not None and self.has_readable_store

@@ -3,11 +3,17 @@
 import pytest
 from msgspec.structs import replace
 
+from kingslayer.api.system_info import info_of
+from kingslayer.api.topology import topology_of
 from kingslayer.harness.cluster.configure import configure
 from kingslayer.harness.cluster.driving.scenario import UNREADABLE_STORE, why_unfit
+from kingslayer.harness.cluster.driving.takeover import Takeover
+from kingslayer.harness.cluster.planning import planner
+from kingslayer.harness.cluster.planning.measurements import Measurements, Setup
 from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.cluster.untestable import lacks
+from kingslayer.harness.request import Request
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.record import RecordedRun, RecordedTest, SessionRecord
 from kingslayer.harness.session.result import result_of
@@ -22,6 +28,7 @@ from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import shipped
+from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig
 from kingslayer.promises import store_situations
 
@@ -123,3 +130,18 @@ def test_the_page_asks_only_for_what_no_run_has_shown(has_shown, described):
 
     needs = " ".join(row.needs for row in situation_rows(result_of(record))["mine"])
     assert ("a standby that takes over" in needs, "`key`" in needs) == (not has_shown, not has_shown)
+
+
+@pytest.mark.parametrize(("store", "actions"), [("redis", 2), ("postgres", 3)])
+def test_only_a_store_with_conflicts_gets_their_episode(described, store, actions):
+    system = described(LEASE, store=store)
+    config = RunConfig(system="mine", nodes=3, workload="leadership", nemesis=("statement-fails",), seed=1)
+    config = replace(config, adapts=("time_limit",))
+    topology = topology_of(system)
+    setup = Setup(drafted=plan_run(config, topology=topology), info=info_of(system), omitted={})
+    planned = planner.plan(Request(config), topology, Measurements(setup=setup, takeover=Takeover(60)))
+
+    steps = planned.schedule.steps
+    assert sorted(step.params["action"] for step in steps) == ["conflict", "lose", "refuse"][-actions:]
+    assert [step.episode for step in steps] == [1, 2, 3][:actions]
+    assert 0 < planned.config.time_limit_s - steps[-1].stop_s < 30
