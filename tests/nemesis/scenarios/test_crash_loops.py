@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
     [
         ("coordinator", 1, "crash-loop", "crash-point"),
         ("coordinator", 3, "crash-in-catch-up", "lag"),
-        ("etcd:3.5.30", 1, "crashes-in-functions", "function-point"),
+        ("etcd", 1, "crashes-in-functions", "function-point"),
     ],
 )
 def test_a_correct_server_passes_several_failpoints_in_a_row(system, nodes, scenario, family, tmp_path):
