@@ -2,12 +2,14 @@
 
 import itertools
 import math
+import time
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer import Broken, Cause, Kept, Operation, Primitive, Role, judge
+from kingslayer.api.errors import ContractError
 from kingslayer.checkers.evidence.pieces import ONLY_NOW
 from kingslayer.checkers.models.custom import model
 from kingslayer.checkers.own.checker import OwnPromise
@@ -127,6 +129,21 @@ def loops(total, request):
 
 def returns_flag(total, request):
     return False
+
+
+def test_time_without_a_cpu_is_no_endless_loop_until_the_limit_by_the_clock(monkeypatch):
+    def starve():
+        for _ in range(30):
+            time.sleep(0.05)
+
+    monkeypatch.setattr(user_code, "LIMIT_S", 1.0)
+    monkeypatch.setattr(user_code, "WALL_FACTOR", 1000)
+    with user_code.guarded("the promise"):
+        starve()
+
+    monkeypatch.setattr(user_code, "WALL_FACTOR", 0.1)
+    with pytest.raises(ContractError, match="still running"), user_code.guarded("the promise"):
+        starve()
 
 
 @pytest.mark.parametrize(("function", "offset"), [(raises, 1), (loops, 1), (returns_flag, 0)])

@@ -4,7 +4,6 @@ import pytest
 
 from kingslayer import Operation, Primitive, Role
 from kingslayer.checkers.own.checker import OwnPromise
-from kingslayer.primitives import user_code
 from kingslayer.primitives.loading import primitives_in
 from kingslayer.primitives.signatures import NUMBER
 from tests.checkers.own.sent import Sent, history_of, status_of
@@ -17,8 +16,7 @@ def hit(at_s, outcome="ok", **arguments):
 
 
 @pytest.mark.parametrize("limit", [20, 100, pytest.param(1000, marks=pytest.mark.slow)])
-def test_a_full_window_is_judged_while_its_hits_expire(limit, monkeypatch):
-    monkeypatch.setattr(user_code, "LIMIT_S", 3600.0)  # the search's own limits count steps, and no wall time
+def test_a_full_window_is_judged_while_its_hits_expire(limit):
     limiter = Primitive("limiter", {"hit": Operation("key", choices={"ttl_s": [10]})})
 
     @limiter.step("A key gets exactly its limit", initial=0, expires_within_s=1)
