@@ -397,6 +397,19 @@ def test_a_node_may_open_as_many_files_as_its_hard_limit_allows() -> None:
     assert subprocess.check_output([sys.executable, "-c", FEW_FILES], text=True, timeout=60).split() == ["900"]
 
 
+async def bypassed_relay(_: Backend, nodes: Nodes) -> None:
+    os.kill(nodes[0].agent.program.pid, signal.SIGSTOP)  # `docker run`, which relays the pipes
+    try:
+        assert await nodes[0].state() == "dead"
+    finally:
+        os.kill(nodes[0].agent.program.pid, signal.SIGCONT)
+
+
+@pytest.mark.docker
+def test_the_agent_of_a_container_answers_without_dockers_relay(on_docker: Run) -> None:
+    on_docker(bypassed_relay, nodes=1)
+
+
 TIMERS = "import os; print(open('/proc/self/timerslack_ns').read().strip(), os.sched_getscheduler(0), 'end')"
 
 
