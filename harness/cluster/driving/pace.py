@@ -526,15 +526,19 @@ class Pace:
         only_add(self._run.recorder.now_ns() + int(2 * EXPOSED_S * SECOND_NS))
         await asyncio.sleep(EXPOSED_S)
 
-        # Stop the clients, and wait for their open requests, which would flush the last acknowledged write, too.
-        self.traffic.stops.add(step.kind)
+        # Open requests would flush the last acknowledged write, too.
+        await self.stop_clients(step.kind, self.config.op_timeout_s)
+        asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
+
+    async def stop_clients(self, reason: str, within_s: float) -> None:
+        """Stop the clients until `reason` is taken out of `traffic.stops`, and wait for their open requests."""
+        self.traffic.stops.add(reason)
         counts = self._run.recorder.clients
-        end_s = self._now_s() + self.config.op_timeout_s
+        end_s = self._now_s() + within_s
         while counts["invoke"] > counts["ok"] + counts["fail"] + counts["info"]:
             if self._now_s() >= end_s:
                 break
             await asyncio.sleep(POLL_S)
-        asyncio.get_running_loop().call_later(EXPOSED_S, self.traffic.stops.discard, step.kind)
 
     async def _renew_spare(self) -> bool:
         """Store a new canary or kept hold, and read the last one back. Return whether both were done."""

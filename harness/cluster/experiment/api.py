@@ -61,6 +61,8 @@ else:
     ClientT = TypeVar("ClientT", covariant=True)
 
 WITHIN_S: Final = 30.0
+OPEN_REQUESTS_S: Final = 30.0
+"""The longest wait for the load's last requests. Their own timeouts usually end them much sooner."""
 POLL_S: Final = 0.1
 LOAD_AFTER_S: Final = 1.5
 """How long the load runs after a block without load. The checkers need some of each operation for a verdict."""
@@ -370,10 +372,10 @@ class Experiment(Operator, Generic[ClientT]):
     # What running.py calls. These names are private, so that an editor does not offer them to a test.
 
     def _begin(self, *, has_load: bool) -> None:
-        """Note where the logs end. Without load, stop its clients until the test ends."""
+        """Without load, stop its clients until the test ends. Then note where the logs end."""
+        if not has_load:  # a request that is still open could flush what the test means to lose
+            self._wait(self._source.pace.stop_clients(TEST, OPEN_REQUESTS_S))
         self._wait(self._logs.mark())
-        if not has_load:
-            self._cluster.traffic.stops.add(TEST)
 
     def _record_failure(self, failure: BaseException) -> None:
         """Record a failed assertion at this moment."""

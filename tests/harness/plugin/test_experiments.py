@@ -268,6 +268,20 @@ def test_a_client_has_the_operations_of_its_primitive(pytester, workload, steps)
     passes(pytester, head + textwrap.indent(body, " " * 8))
 
 
+def test_without_load_no_request_is_open_when_the_block_begins(pytester):
+    played = passes(
+        pytester,
+        """
+        def test_it(simulated):
+            with simulated("lock", load=False) as run:
+                run.client(run.leader()).try_acquire("mine", ttl_s=1)
+        """,
+    )
+    events = [op for op in played.runs[0].history().events if type(op.process) is int]
+    before = events[: [op.key for op in events].index("mine")]
+    assert 0 < 2 * sum(op.type == "invoke" for op in before) == len(before)
+
+
 def test_the_calls_of_an_own_client_are_recorded_and_judged(pytester):
     played = Played(
         pytester,
