@@ -39,9 +39,9 @@ class Steps(RuleBasedStateMachine):
         with self.run.kill(node):
             self.run.sleep(1)
 
-    @rule(node=NODE, offset_s=strategies.sampled_from([1, 3600]))
-    def set_clock(self, node, offset_s):
-        with self.run.clock(node, offset_s=offset_s):
+    @rule()
+    def set_clock(self):
+        with self.run.clock(self.run.leader(), offset_s=3600):
             self.run.sleep(1)
 
     def teardown(self):
