@@ -5,7 +5,7 @@ so they import only the standard library and one another.
 
 A request is a line of JSON on stdin: {"id", "cmd", "args"}. A reply is a line on stdout: {"id", "ok"} or {"id",
 "error", "errno"}. The first line is a greeting without an id. Commands of a part are named "part.command". In a
-container, a socket then takes the place of stdin and stdout; see backends/bypass.py.
+container, a socket replaces stdin and stdout after the greeting; see backends/bypass.py.
 
 When stdin closes, the agent kills every process that it has started, heals every fault, and exits. So nothing is left
 on the node if the harness is killed. The agent has one thread, and its loop never waits: slow commands are children.

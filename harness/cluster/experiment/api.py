@@ -11,6 +11,7 @@ import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import permutations
 from pathlib import Path
 from random import Random
 from types import TracebackType
@@ -61,8 +62,6 @@ else:
     ClientT = TypeVar("ClientT", covariant=True)
 
 WITHIN_S: Final = 30.0
-OPEN_REQUESTS_S: Final = 30.0
-"""The longest wait for the load's last requests. Their own timeouts usually end them much sooner."""
 POLL_S: Final = 0.1
 LOAD_AFTER_S: Final = 1.5
 """How long the load runs after a block without load. The checkers need some of each operation for a verdict."""
@@ -166,7 +165,8 @@ class Experiment(Operator, Generic[ClientT]):
             sides = [machines.named(side) for side in nodes]
             if len(sides) == 1:
                 sides.append([name for name in machines.all if name not in sides[0]])
-            cut += [link for one in sides for other in sides if one is not other for link in self._links(one, other)]
+            for sources, targets in permutations(sides, 2):
+                cut += self._links(sources, targets)
             nodes = ()
         params = partition_params(machines.named(*nodes), machines.named(others), cut, machines)
         return self._inject("partition", params | {"heal": heal})
@@ -374,7 +374,7 @@ class Experiment(Operator, Generic[ClientT]):
     def _begin(self, *, has_load: bool) -> None:
         """Without load, stop its clients until the test ends. Then note where the logs end."""
         if not has_load:  # a request that is still open could flush what the test means to lose
-            self._wait(self._source.pace.stop_clients(TEST, OPEN_REQUESTS_S))
+            self._wait(self._source.pace.stop_clients(TEST, WITHIN_S))
         self._wait(self._logs.mark())
 
     def _record_failure(self, failure: BaseException) -> None:
