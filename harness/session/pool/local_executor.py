@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 import threading
 import time
 from collections.abc import Iterable, Sequence
@@ -18,10 +17,11 @@ from kingslayer.api.errors import HarnessError, UsageError
 from kingslayer.border import ByName
 from kingslayer.harness.sandboxes.exact.choice import guests_max
 from kingslayer.harness.session.outcome import Outcome
+from kingslayer.harness.session.pool.forker import Forker
 from kingslayer.harness.session.pool.headroom import Headroom
 from kingslayer.harness.session.pool.heartbeat import OVERTIME_FACTOR
 from kingslayer.harness.session.pool.pool import POLL_S
-from kingslayer.harness.session.pool.warm import Machines, Order, Warm, machines_for
+from kingslayer.harness.session.pool.warm import MODULES, Machines, Order, Warm, machines_for
 from kingslayer.harness.subjects import is_simulated, kind_of
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.options.config import CLUSTER, RunConfig
@@ -41,11 +41,18 @@ IDLE_MAX: Final = 4
 """The maximum number of idle clusters that are kept for reuse."""
 
 
+class Signalled(Protocol):
+    """A process of the operating system."""
+
+    def send_signal(self, number: int, /) -> None:
+        """Send a signal, unless the process has ended."""
+
+
 class RunProcess(Protocol):
     """A process that does a run."""
 
     @property
-    def process(self) -> subprocess.Popen[bytes]:
+    def process(self) -> Signalled:
         """The process, to which the executor sends signals."""
 
     def outcome(self, timeout_s: float) -> Outcome:
@@ -121,10 +128,11 @@ class LocalExecutor:
         self._store = store
         self._jobs = jobs
         self._shows_progress = shows_progress
-        self._busy: dict[subprocess.Popen[bytes], RunConfig] = {}
+        self._busy: dict[Signalled, RunConfig] = {}
         self._reuses = reuses
         self._usual_parts = usual_parts
         self._keeps_valid = keeps_valid
+        self._forker = Forker(MODULES)
         self._idle: list[Warm] = []
         self._choosing = threading.Lock()
 
@@ -139,7 +147,11 @@ class LocalExecutor:
         if config.subject == CLUSTER and (self._reuses or is_simulated(config)):
             outcome = self.run_with_riders(config, ())[0]
         else:
-            with closing(self._process_for(config)) as child:
+            try:
+                child = self._process_for(config)
+            except HarnessError as error:
+                return Outcome.of_exception(config, error)
+            with closing(child):
                 outcome = self._await(config, child)
 
         # Only here, because a shared cluster needs the CPU time of several: its stall says little about later runs.
@@ -152,7 +164,7 @@ class LocalExecutor:
         if config.subject != CLUSTER:
             launch = LAUNCHERS[kind_of(config).launch(config)]
             return launch(config, self._store, shows_progress=self._shows_progress)
-        process = Warm((config.nodes, frozenset()))
+        process = Warm(self._forker, (config.nodes, frozenset()))
         process.start(Order([config], self._store, keeps_cluster=False))
         return process
 
@@ -178,11 +190,12 @@ class LocalExecutor:
         """
         with self._choosing:
             fitting = [process for process in self._idle if process.machines == machines]
-            if not fitting and len(self._idle) < IDLE_MAX:
-                return Warm(machines)
-            self._idle.remove(warm := fitting[-1] if fitting else self._idle[0])
-        warm.machines = machines
-        return warm
+            if fitting or len(self._idle) >= IDLE_MAX:
+                warm = fitting[-1] if fitting else self._idle[0]
+                self._idle.remove(warm)
+                warm.machines = machines
+                return warm
+        return Warm(self._forker, machines)
 
     def _await(self, config: RunConfig, runner: RunProcess) -> Outcome:
         """Wait for a run until its hard timeout, and return its outcome with its duration."""
@@ -233,6 +246,7 @@ class LocalExecutor:
         with ThreadPoolExecutor() as threads:
             [*threads.map(Warm.close, self._idle)]
         self._idle.clear()
+        self._forker.close()
 
 
 def _ended(config: RunConfig, runner: RunProcess, why: str) -> Outcome:

@@ -5,13 +5,11 @@ It may do many runs. That saves Python's start-up time for simulated runs, and l
 
 from __future__ import annotations
 
-import gc
 import os
 import secrets
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -22,7 +20,6 @@ from typing import Final, NamedTuple, NoReturn
 
 from msgspec.structs import replace
 
-from kingslayer.clusters.processes.trees import die_with
 from kingslayer.harness.bugs.tickets import store_published
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.registry import find_faults, is_simulated
@@ -30,6 +27,7 @@ from kingslayer.harness.cluster.standing import StandingCluster
 from kingslayer.harness.run.observer import Quiet, Result
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.children import processor_s
+from kingslayer.harness.session.pool.forker import Forker
 from kingslayer.harness.session.pool.heartbeat import Beating, Heartbeat
 from kingslayer.nemesis import parts_for
 from kingslayer.nemesis.schedule.run_plan import families_of, plan_run
@@ -37,10 +35,8 @@ from kingslayer.options.config import RunConfig
 from kingslayer.platforms.processes import family
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
-_CODE: Final = (
-    "import gc, sys; gc.disable(); sys.path[:] = sys.argv[4:]; "
-    f"from {__name__} import serve; serve(*map(int, sys.argv[1:4]))"
-)
+MODULES: Final = (__name__, "kingslayer.reports.html")
+"""What each run imports, and the forker therefore imports for all."""
 CLOSE_S: Final = 30.0
 
 Machines = tuple[int, frozenset[str]]
@@ -73,35 +69,24 @@ def machines_for(config: RunConfig, usual_parts: frozenset[str] | None = None) -
 class Warm:
     """A handle to a reusable worker process. It inherits `sys.path`, so it can import a user's system.
 
-    The process exits when the thread that created it ends, even if the parent is killed with SIGKILL.
-
     Args:
         machines: the node count and fault-injection features of its last run; see `machines_for`.
 
     Attributes:
         of_riders: the outcomes of the last run's riders, once that run has its own.
+
+    Raises:
+        HarnessError: the process cannot start.
     """
 
-    def __init__(self, machines: Machines | None = None) -> None:
+    def __init__(self, forker: Forker, machines: Machines | None) -> None:
         self.machines = machines
         self.of_riders: list[Outcome] = []
         self._connection, child_end = Pipe()
         self._heartbeat = Heartbeat()
-        descriptors = [child_end.fileno(), self._heartbeat.descriptor]
-        argv = [sys.executable, "-c", _CODE, *map(str, (*descriptors, os.getpid(), *sys.path))]
-        # The child starts with SIGINT blocked, so that Ctrl-C during its imports prints no traceback.
-        old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
-        try:
-            with child_end:
-                self.process = subprocess.Popen(  # noqa: S603
-                    argv,
-                    stdout=subprocess.DEVNULL,
-                    stderr=subprocess.DEVNULL if machines else None,
-                    pass_fds=descriptors,
-                    start_new_session=True,
-                )
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
+        with child_end:
+            descriptors = [child_end.fileno(), self._heartbeat.descriptor]
+            self.process = forker.fork(f"{__name__}:serve", descriptors, shows_errors=machines is None)
 
     def start(self, order: Order) -> None:
         """Begin a run, and its riders."""
@@ -131,21 +116,20 @@ class Warm:
 
     def close(self) -> None:
         """Stop the process, after giving it time to remove its machines."""
-        with closing(self._heartbeat), self.process:
+        with closing(self._heartbeat):
             self._connection.close()
             with suppress(subprocess.TimeoutExpired):
                 self.process.wait(CLOSE_S if self.machines else 0)  # simulated runs have no machines
-            self.process.kill()
+            self.process.send_signal(signal.SIGKILL)
+            self.process.wait()
 
 
-def serve(descriptor: int, heartbeat: int, parent_pid: int) -> None:
+def serve(descriptor: int, heartbeat: int) -> None:
     """The main loop of the worker process: execute runs until the parent closes the connection."""
-    gc.freeze()  # modules live as long as the process, so the collector need never visit them
-    gc.enable()
     runs = _Runs(heartbeat)
 
     def end(*_: object) -> NoReturn:
-        for number in _SIGNALS:  # ignore further signals: a parent that dies sends one for each of its threads
+        for number in _SIGNALS:  # a further signal must not cut the removal short
             signal.signal(number, lambda *_: None)
         try:
             runs.close()
@@ -157,7 +141,6 @@ def serve(descriptor: int, heartbeat: int, parent_pid: int) -> None:
         signal.signal(number, end)
     connection = Connection(descriptor)
     with suppress(EOFError, OSError, KeyboardInterrupt):
-        die_with(parent_pid, signal.SIGTERM)  # then the run ends early, and removes its files
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGINT])
         cpu_before_s = 0.0
         while True:

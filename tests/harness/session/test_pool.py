@@ -40,6 +40,9 @@ class Odd(Memory):
             print(os.getpid(), file=file)
         if self.seed == 13:
             os._exit(9)
+        if self.seed == 15:
+            os.kill(os.getppid(), signal.SIGKILL)
+            time.sleep(900)
         if self.seed == 14:
             signal.signal(signal.SIGINT, signal.SIG_IGN)
             os.kill(os.getpid(), signal.SIGSTOP)
@@ -49,7 +52,7 @@ class Odd(Memory):
 
 @pytest.fixture(autouse=True)
 def odd_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A simulated system whose process dies at seed 13, and hangs at seed 14."""
+    """A simulated system whose process dies at seed 13, hangs at seed 14, and kills the forker at seed 15."""
     (tmp_path / "odd_system.py").write_text(SYSTEM)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "path", [*sys.path])
@@ -95,6 +98,12 @@ def test_simulated_runs_share_a_process_until_it_dies() -> None:
     assert gives(found[1].summary.error, "code 9")
     first, second, third = Path("pids").read_text().split()
     assert first == second != third
+
+
+def test_a_run_whose_forker_dies_is_not_valid() -> None:
+    """The next run gets a new forker."""
+    verdicts = [each.summary.verdict for each in outcomes(15, 1)]
+    assert verdicts[0] != verdicts[1] == "valid"
 
 
 def test_a_run_that_hangs_is_killed_at_the_outer_limit(monkeypatch: pytest.MonkeyPatch) -> None:
