@@ -28,6 +28,7 @@ from kingslayer.harness.bugs.shrink.script_search import Measured, ScriptSearch
 from kingslayer.harness.bugs.shrink.script_sightings import ScriptSighting, script_sightings
 from kingslayer.harness.bugs.shrink.shrinker import Shrinker
 from kingslayer.harness.bugs.shrink.trials import PoolTrials, TimeBudget, check_possible
+from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.commits import commit_of
 from kingslayer.harness.run.signals.interrupt import Interrupted
 from kingslayer.harness.run.store import RunFolder
@@ -36,6 +37,7 @@ from kingslayer.harness.session.pool.place import ExecutorConfig, Fleet
 from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.harness.subjects import is_simulated, kind_of
 from kingslayer.history.scripts import faults_in, played_scripts
+from kingslayer.options.config import CLUSTER
 from kingslayer.platforms.scratch import scratch_folder
 from kingslayer.reports.words import amount
 from kingslayer.text import progress
@@ -109,7 +111,7 @@ def shrink(
     log(f"shrinking: {failure.goal.bug}, after {failure.case}" + (f". Time: {within}" if minutes else ""))
 
     is_stopped = False
-    with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
+    with scratch_folder(GRACE_S) as scratch, _pool(executor, failure, Path(scratch.path), log) as pool:
         if overrun_s is not None:
             pool.stop_after(budget.seconds + overrun_s)
         trials = PoolTrials(pool, executor, Path(scratch.path), failure.goal, budget, log)
@@ -184,7 +186,7 @@ def shrink_script(
     jobs = 1 if is_simulated(config) else QUICK_JOBS
     executor = _executor(failure, jobs)
     log(f"shrinking: {bug}")
-    with scratch_folder(GRACE_S) as scratch, executor.pool(Path(scratch.path, "store"), log) as pool:
+    with scratch_folder(GRACE_S) as scratch, _pool(executor, failure, Path(scratch.path), log) as pool:
         return _shrink_scripts(failure, quick, pool, until_s, to, log, seen)
 
 
@@ -195,6 +197,13 @@ def _executor(failure: FailedRun, jobs: int, scheduler: str = "", fleet: Fleet |
     executor = ExecutorConfig(1 if kind_of(config).is_exclusive(config) else jobs, scheduler, fleet)
     check_possible(config, executor)
     return executor
+
+
+def _pool(executor: ExecutorConfig, failure: FailedRun, scratch: Path, log: Callable[[str], None]) -> RunPool:
+    """Return the pool of the trials. Where that is possible, a trial gets the machines of an earlier one."""
+    config = failure.case.config
+    reuses = config.subject == CLUSTER and not executor.scheduler and Testbed.find(config).can_reuse(config)
+    return executor.pool(scratch / "store", log, reuses=reuses)
 
 
 def _earlier_cases(to: Path) -> list[RegressionCase]:

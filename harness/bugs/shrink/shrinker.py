@@ -13,7 +13,8 @@ A run reproduces the anomaly only if it breaks the same promise. A panic must al
    budget.
 3. Remove faults by delta debugging (Zeller and Hildebrandt, 2002), and then nodes, clients, keys and options. Wald's
    sequential test (1945) decides whether a smaller case fails as often as the best one, or 3.5 times less often. The
-   case is kept at odds of 9 to 1; after eight runs, the likelier hypothesis wins. Stop at 80 % of the budget.
+   case is kept at odds of 9 to 1; after eight runs, the likelier hypothesis wins. A change that has only missed so far
+   keeps those misses when another change is accepted. Stop at 80 % of the budget.
 4. Measure. The search keeps lucky cases, so its rates are too optimistic. Up to ten fresh runs measure the final case,
    and the previous case is taken if the rate is much lower.
 
@@ -28,7 +29,7 @@ cluster, and the rate counts runs.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, count, islice
+from itertools import chain, count, cycle, islice
 from typing import Final, NamedTuple, Protocol
 
 from kingslayer.harness.bugs.bug import AnomalyTraits
@@ -146,6 +147,7 @@ class Shrinker:
         self._log = log
         self._tallies: dict[bytes, TrialResults] = {}
         self._cases_with_hits: list[Case] = []
+        self._earlier_misses: dict[str, int] = {}
         self._wanted_per_run = WANTED_MIN
         self._wanted_per_episode = WANTED_MIN
 
@@ -257,13 +259,13 @@ class Shrinker:
         self._announce("removing what does not matter from", REMOVE_SHARE)
         self._raise_wanted_rates()
 
-        # One run rarely decides, so each change gets two of the parallel runs.
+        # One run rarely decides, so each change gets at least two of the parallel runs.
         changes_at_once = (self._trials.jobs + 1) // 2
         while changes := [*islice(self._changes(), changes_at_once)]:
             if not self._has_time(REMOVE_SHARE):
                 return
-            undecided = [change.case for change in changes if self._is_good(change.case) is None]
-            list(self._run(self._batch(undecided + undecided)))
+            undecided = [change.case for change in changes if self._is_good(change) is None]
+            list(self._run(self._batch(cycle(undecided))))
             self._decide_about(changes)
         self.is_minimal = True
 
@@ -274,7 +276,7 @@ class Shrinker:
         """
         good = []
         for change in changes:
-            is_good = self._is_good(change.case)
+            is_good = self._is_good(change)
             if is_good:
                 good.append(change)
             elif is_good is not None:
@@ -283,9 +285,22 @@ class Shrinker:
                 self._log(f"rejected: {change.words}, {why}")
 
         if good:
+            self._keep_misses(changes, good[0].case)
             self.kept.append(good[0].case)
             self._raise_wanted_rates()
             self._log(f"accepted: {good[0].words}, the anomaly still appears")
+
+    def _keep_misses(self, changes: Sequence[Reduction], accepted: Case) -> None:
+        """Remember the changes that have only missed. They will do no better on the smaller case that is accepted."""
+        for change in changes:
+            tries = self.tally(change.case).tries
+            self._earlier_misses[change.words] = 0 if tries.hits else tries.tries + self._misses_before(change)
+        if accepted.is_repeated != self.kept[-1].is_repeated:  # tries are now runs, and no longer episodes
+            self._earlier_misses.clear()
+
+    def _misses_before(self, change: Reduction) -> int:
+        """Return how often a change has missed on earlier best cases. A hit on the present one voids those misses."""
+        return 0 if self.tally(change.case).tries.hits else self._earlier_misses.get(change.words, 0)
 
     def _changes(self) -> Iterator[Reduction]:
         """Yield the changes of the best case that can run, and that have not been rejected."""
@@ -319,8 +334,9 @@ class Shrinker:
     def _wanted_rate(self, case: Case) -> float:
         return self._wanted_per_episode if case.is_repeated else self._wanted_per_run
 
-    def _is_good(self, case: Case) -> bool | None:
+    def _is_good(self, change: Reduction) -> bool | None:
         """Return whether a smaller case can replace the best one; None if it needs more runs."""
+        case = change.case
         tally = self.tally(case)
         best = self.kept[-1]
 
@@ -335,7 +351,9 @@ class Shrinker:
         # A run without faults is as long as `best.tries` episodes, so it counts as that many misses.
         if has_lost_episodes and not tally.runs.hits:
             return decide(Rate(0, tally.runs.tries * best.tries), self._wanted_per_episode, is_last=is_last)
-        return decide(tally.tries, self._wanted_rate(case), is_last=is_last)
+        # Each case gets a run of its own, so that the explanation can say how it fared.
+        earlier = Rate(0, self._misses_before(change) if tally.total else 0)
+        return decide(tally.tries.plus(earlier), self._wanted_rate(case), is_last=is_last)
 
     def measure(self) -> None:
         """Measure the best case's reproduction rate with fresh runs. If it is too low, revert to the previous case."""

@@ -110,6 +110,21 @@ def test_a_low_rate_is_raised_before_anything_is_removed():
     assert sum((kinds(each), each.config.nodes, chance(each, 0)) == (["pause"], 3, 0.7) for each in found) >= 16
 
 
+def test_a_change_that_never_shows_the_anomaly_is_not_tried_anew_after_each_other_change():
+    """The anomaly needs three nodes and nothing else, so clients and seconds are removed while one node is tried."""
+    tried = []
+
+    def chance(case, _):
+        tried.append(case.config.nodes)
+        return case.config.nodes >= 3
+
+    shrinker = search(chance, [Case(replace(MIXED.config, nodes=3, time_limit_s=16), ())], jobs=4)
+    assert shrinker.is_minimal
+    assert len(shrinker.kept) > 4
+    assert shrinker.kept[-1].config.nodes == 3
+    assert tried.count(1) <= 6  # five misses decide, and a round has two
+
+
 def test_faults_that_are_far_apart_stay():
     """No episode shows the anomaly. It needs two of 14 faults, three nodes and five clients."""
 
