@@ -7,6 +7,7 @@ ends when its harness ends.
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import sys
 from collections.abc import AsyncIterator, Mapping
@@ -138,4 +139,6 @@ async def _serve() -> None:
 
 def main() -> None:
     """Serve requests until the harness ends."""
+    gc.freeze()  # modules live as long as the process, so the collector need never visit them
+    gc.enable()
     asyncio.run(_serve())

@@ -33,7 +33,7 @@ START_S: Final = 20.0
 COMMAND: Final = (
     sys.executable,
     "-c",
-    "from kingslayer.harness.cluster.clients.processes.child import main; main()",
+    "import gc; gc.disable(); from kingslayer.harness.cluster.clients.processes.child import main; main()",
 )
 
 LOST: Final = (
