@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from benchmarks.manual import key_tables
 from benchmarks.manual.texts import codes, table, text_of
+from kingslayer.harness.session.suite.catalog import HALVES
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.scenarios.conditions import WORDS, Conditions
 from kingslayer.nemesis.scenarios.traits import ranked
@@ -29,7 +30,8 @@ def mistakes(*, over_services: bool) -> str:
 
 def not_in_suite() -> str:
     """Return the scenarios that even the full suite leaves out."""
-    return codes(name for name, spec in _specs().items() if not spec.suite)
+    halves = [half for both in HALVES.values() for half in both]
+    return codes(name for name, spec in _specs().items() if not (spec.suite or name in halves))
 
 
 def conditions() -> str:

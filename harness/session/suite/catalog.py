@@ -31,6 +31,8 @@ from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import CYCLES
 
 ADMIN: Final = "admin"
+HALVES: Final = {"restarts": ("restarts-after-kills", "restarts-after-power-cuts")}
+"""On a single node, such a scenario would end the suite alone. Its halves run side by side."""
 
 
 class Catalog:
@@ -137,11 +139,22 @@ class Catalog:
         if not self.has_scenarios:
             return []
 
+        names = {
+            name for name in scenarios.FILES if is_in_suite(scenarios.shipped(name), self.system) or name in selection
+        }
+        for whole, halves in HALVES.items():
+            if not _selected_cases(whole, selection) and self._can_split(halves, has_own_state=has_own_state):
+                names = (names - {whole}) | {*halves}
+
         tests = []
         for name in scenarios.FILES:
-            if is_in_suite(scenarios.shipped(name), self.system) or name in selection:
+            if name in names:
                 tests += self.of_scenario(name, _selected_cases(name, selection), has_own_state=has_own_state)
         return tests
+
+    def _can_split(self, halves: Sequence[str], *, has_own_state: bool) -> bool:
+        tests = [test for half in halves for test in self.of_scenario(half, {}, has_own_state=has_own_state)]
+        return self._config.nodes == 1 and not any(test.why_unfit for test in tests)
 
     def of_scenario(self, name: str, selected: Mapping[str, str], *, has_own_state: bool) -> list[SuiteTest]:
         """Return a scenario's default tests, and those that the user has selected."""

@@ -16,7 +16,7 @@ from kingslayer.harness.bugs.published import why_unpromised
 from kingslayer.harness.cluster.driving.scenario import why_unfit
 from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.run.observer import Quiet
-from kingslayer.harness.session.suite.catalog import Catalog, scenario_named
+from kingslayer.harness.session.suite.catalog import HALVES, Catalog, scenario_named
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function, SuiteTest
 from kingslayer.harness.session.suite.plan import SuiteOptions, SuitePlan, plan_suite, swarm_tests
@@ -116,7 +116,8 @@ def hunted(hunt: Hunt, testbed: Testbed, config: RunConfig) -> Hunted:
 
 def _plan(hunt: Hunt, catalog: Catalog, config: RunConfig) -> SuitePlan:
     # A hunt has the time for the scenarios that neither the suite nor swarm runs have.
-    by_name = [name for name in scenarios.FILES if not (scenarios.shipped(name).facts.suite or name in SCENARIOS)]
+    played_anyway = {*SCENARIOS, *(half for halves in HALVES.values() for half in halves)}
+    by_name = [name for name in scenarios.FILES if not (scenarios.shipped(name).facts.suite or name in played_anyway)]
     options = SuiteOptions(
         RunDefaults(config, hunt.values.get("interval")),
         selection=" ".join(by_name),

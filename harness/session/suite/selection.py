@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
+from kingslayer.harness.session.suite.catalog import HALVES
 from kingslayer.harness.session.suite.entry import OWN_FAULTS, SWARM, Function, SuiteTest
 from kingslayer.nemesis import scenarios
 from kingslayer.nemesis.scenarios.traits import ranked, unranked
@@ -58,7 +59,13 @@ def priority(test: SuiteTest) -> int:
     """Return a sort key that puts the life cycles first, and then BEST_FIRST."""
     if test.function is Function.LIFE_CYCLES:
         return -1
-    return BEST_FIRST.index(test.topic) if test.topic in BEST_FIRST else len(BEST_FIRST)
+    topic = _whole_topic(test)
+    return BEST_FIRST.index(topic) if topic in BEST_FIRST else len(BEST_FIRST)
+
+
+def _whole_topic(test: SuiteTest) -> str:
+    """Return the topic of a test. That of a scenario's half is the whole scenario."""
+    return next((whole for whole, halves in HALVES.items() if test.topic in halves), test.topic)
 
 
 def short_suite(
@@ -75,10 +82,11 @@ def short_suite(
 
 
 def _chosen(tests: Sequence[SuiteTest], seed: int) -> list[SuiteTest]:
-    replaced = {name for test in tests for name in REPLACES.get(test.topic, ())}
+    replaced = {name for test in tests for name in REPLACES.get(_whole_topic(test), ())}
     ordered = sorted((test for test in tests if test.topic not in replaced), key=priority)
     always = [test for test in ordered if _is_always(test, ordered)]
-    free_places = max(FREE_PLACES_MIN, TESTS - sum(not _is_over_store(test) for test in always))
+    taken_places = {(_whole_topic(test), test.function, test.workload) for test in always if not _is_over_store(test)}
+    free_places = max(FREE_PLACES_MIN, TESTS - len(taken_places))
 
     # The scenarios of promises take free places, so the suite gets no longer.
     promise_scenarios = {row.scenario for row in promise_table() if row.scenario}

@@ -9,7 +9,7 @@ from kingslayer.harness.cluster.configure import FAULT_S_MIN, configure
 from kingslayer.harness.cluster.testbeds import Testbed
 from kingslayer.harness.session.attempts import STRETCH, second_attempt
 from kingslayer.harness.session.outcome import Outcome
-from kingslayer.harness.session.suite.catalog import Catalog
+from kingslayer.harness.session.suite.catalog import HALVES, Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.entry import Function
 from kingslayer.harness.session.suite.plan import SuiteOptions, long_runs_early, plan_suite
@@ -50,6 +50,39 @@ def test_the_short_suite_has_only_tests_that_fit():
     assert any(test.why_unfit for test in plan.tests)
     assert not any(test.why_unfit for test in plan.short)
     assert len({test.id for test in plan.tests}) == len(plan.tests)
+
+
+def scenarios_on(nodes, seed=1, **options):
+    """Return the scenarios of the short suite and of all tests, for a service that is no general store."""
+    config = configure("coordinator", {"backend": "simulated", "nodes": nodes, "seed": seed})
+    testbed = Testbed.find(config)
+    config = testbed.fill(config)
+    catalog = Catalog(testbed, config)
+    catalog.is_store = False
+    plan = plan_suite(catalog, SuiteOptions(RunDefaults(config), **options))
+    return [test.scenario for test in plan.short], {test.scenario for test in plan.tests}
+
+
+def test_a_single_node_plays_restarts_in_halves_that_displace_no_test():
+    halves = HALVES["restarts"]
+    short, full = scenarios_on(1)
+    assert {*halves} <= {*short}
+    assert "restarts" not in full
+
+    with_whole, _ = scenarios_on(1, selection="restarts-lock")
+    assert "restarts" in with_whole
+    assert sorted(name for name in short if name not in halves) == sorted(n for n in with_whole if n != "restarts")
+    assert scenarios_on(3)[1] & {"restarts", *halves} == {"restarts"}
+
+
+def test_the_halves_have_the_faults_and_the_options_of_the_whole():
+    for name, halves in HALVES.items():
+        whole = shipped(name)
+        faults = [replace(fault, at=0) for half in halves for fault in shipped(half).faults]
+        assert faults == [replace(fault, at=0) for fault in whole.faults]
+        assert all(
+            replace(shipped(half).facts, suite=True, mistake=whole.facts.mistake) == whole.facts for half in halves
+        )
 
 
 def test_a_rerun_repeats_the_further_run_that_failed():
