@@ -1,4 +1,4 @@
-"""Three nodes go from release c82282b to this one, one at a time, while a team works."""
+"""Three nodes go from an earlier release to this one, one at a time, while a team works."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from tests.support.local.local_node import LocalNode
 
 pytestmark = pytest.mark.slow
 
-RELEASE = "c82282b"
+RELEASES = {"0.2": "3372335", "0.10": "deba26af"}
+"""The first release that can be upgraded node by node, and the last one."""
 PHASE_TASKS = 15
 
 
@@ -31,23 +32,23 @@ class Nodes:
 
     def start(self, number, *, is_old):
         """Start a node of one of the releases."""
-        module = "kingslayer.clusters.systems.coordinator.node" if is_old else "kingslayer.coordinator.node"
         members = ",".join(f"{self.ip}:751{each}" for each in (1, 2, 3))
         flags = [f"--node={number}", f"--members={members}", f"--client-port=750{number}", f"--data={number}"]
         environment = os.environ | ({"PYTHONPATH": str(self.folder / "old/src")} if is_old else {})
         with (self.folder / "log").open("ab") as log:
-            argv = [sys.executable, "-m", module, *flags, "--entries=20"]
+            argv = [sys.executable, "-m", "kingslayer.coordinator.node", *flags, "--entries=20"]
             process = subprocess.Popen(argv, cwd=self.folder, env=environment, stdout=log, stderr=log)
         self.running[number] = self.stack.enter_context(process)
         self.stack.callback(process.kill)
 
 
 @pytest.mark.soak
-def test_a_team_works_during_an_upgrade(tmp_path):
+@pytest.mark.parametrize("commit", RELEASES.values(), ids=RELEASES)
+def test_a_team_works_during_an_upgrade(commit, tmp_path):
     """Each task is completed once, no acknowledged task is lost, and no node's state differs from the leader's."""
-    archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False)
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"this clone lacks the commit {RELEASE}")
+        pytest.skip(f"this clone lacks the commit {commit}")
     (tmp_path / "old").mkdir()
     subprocess.run(["tar", "-x", "-C", tmp_path / "old"], input=archive.stdout, check=True)
     added, completed = [], []

@@ -19,7 +19,7 @@ from tests.wording import gives
 
 pytestmark = pytest.mark.slow
 
-NOT_SIMULATED = {"crash-point", "function-point", "lag", "oversleep", "admin"}
+NOT_SIMULATED = {"crash-point", "function-point", "lag", "oversleep", "admin", "move"}
 REAL_ONLY = [name for name in scenarios.FILES if NOT_SIMULATED.intersection(scenarios.shipped(name).families())]
 OF_SERVICES = [name for name in scenarios.FILES if scenarios.shipped(name).facts.services]
 UNREACHED = """
