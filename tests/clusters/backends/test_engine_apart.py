@@ -190,13 +190,15 @@ def test_a_campaign_does_its_runs_there(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("number", "moment"), [("SIGINT", "active"), ("SIGKILL", "active"), ("SIGKILL", "starting")])
 def test_nothing_stays_after_a_signal(tmp_path: Path, number: str, moment: str) -> None:
-    """Under a pause, no container has more than the usual rights. Ctrl-C heals, and stores a verdict."""
+    """Under a pause, a container gets only the right to learn of crashes. Ctrl-C heals, and stores a verdict."""
     argv = [COMMAND, "run", "etcd", "--nemesis", "pause", "--interval", "2", *SMALL]
     with subprocess.Popen(argv, cwd=tmp_path, stderr=subprocess.PIPE, text=True, start_new_session=True) as run:
         assert any(moment in line for line in run.stderr)
         until_now(lambda: docker("ps", "--all", "--quiet"), "a container exists")
         for container in json.loads(docker("inspect", *docker("ps", "--all", "--quiet").split())):
-            assert not any(container["HostConfig"][key] for key in ("CapAdd", "SecurityOpt", "Privileged", "Binds"))
+            host_config = container["HostConfig"]
+            assert {name.removeprefix("CAP_") for name in host_config["CapAdd"] or ()} <= {"SYS_PACCT"}
+            assert not any(host_config[key] for key in ("SecurityOpt", "Privileged", "Binds"))
         os.killpg(run.pid, signal.Signals[number])
         said = run.communicate()[1]
     if number == "SIGINT":
