@@ -59,7 +59,7 @@ def test_witness_is_a_proof_and_minimal(seed: int, at_once: int, monkeypatch: py
     proved = 0
     while proved < 70:
         history = small_history(rng.randrange)
-        verdict = checker_for("cas-register").check(history)
+        verdict = checker_for("cas-register", clock=lambda: 0.0).check(history)  # a witness has a time limit
         if verdict.status != "invalid":
             continue
         proved += 1

@@ -35,7 +35,8 @@ def run(folder: Path, words: str, kind: str, *params: dict[str, Any], bug: str =
     faults = scheduled(folder, *steps)
     argv, verdicts = [*words.split(), *faults], ("valid", "invalid") if bug else ("valid",)
     _, said = judged(folder, *argv, limit_s=len(steps) + 2, verdicts=verdicts, shows=verified(len(steps)))
-    assert said["faults"] == [{"kind": kind, "verified": True}] * len(steps)
+    actions = [{"action": each["actions"][0]} if kind == "admin" else {} for each in params]
+    assert said["faults"] == [{"kind": kind, "verified": True} | action for action in actions]
     stored = RunFolder(folder / said["store"])
     assert said["verdict"] == "valid" or shows(stored, bug), said
     record = stored.record()
