@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import Cause
+from kingslayer.history.leaders import statuses
 from tests.chance import CAUSES, Unlucky
 from tests.support.real.inner_pytest import passed
 from tests.support.real.judged import latest
@@ -64,7 +65,12 @@ def test_the_demo_runs_on_five_nodes_of_real_etcd(tmp_path: Path) -> None:
         raise Unlucky(done.stdout + done.stderr, summary.cause)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "results.html" in done.stdout.splitlines()[-1]
-    assert all("leader" in str(fault.params) for fault in latest(tmp_path).history().faults)
+    history = latest(tmp_path).history()
+    claims = [status for status in statuses(history) if status.role == "leader"]
+    for fault in history.faults:
+        if fault.verified and fault.kind != "clock":  # the clocks that run ahead are those of its successors
+            leader = max((claim for claim in claims if claim.begin_ns < fault.active_ns), key=lambda claim: claim.term)
+            assert leader.node == fault.params.get("order", fault.params.get("nodes"))[0]
     if {fault.kind for fault in summary.faults if fault.verified} != {"partition", "pause", "kill", "clock"}:
         raise Unlucky(done.stdout, Cause.FAULT_MISSED)
 
