@@ -148,7 +148,8 @@ def serve(descriptor: int, modules: Sequence[str]) -> NoReturn:
             signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])  # until its end can be reported
             pid = os.fork()
             if pid == 0:
-                for channel in (requests, news, *news_by_pid.values()):
+                requests.close()
+                for channel in (news, *news_by_pid.values()):
                     channel.close()
                 _be_child(start, descriptors, forker_pid)
             news_by_pid[pid] = news
