@@ -45,6 +45,7 @@ NEED_POSIX = (
     "clusters/processes/supervisor.py",
     "clusters/systems/shared/builds.py",
     "harness/session/pool/children.py",
+    "harness/session/pool/forker.py",
     "harness/session/pool/pool.py",
     "harness/session/pool/warm.py",
     "src/kingslayer/addons/maelstrom/*",
