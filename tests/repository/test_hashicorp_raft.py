@@ -25,6 +25,6 @@ def test_a_scenario_finds_a_known_bug(scenario, limit_s, kind, tmp_path):
     words = (str(example / "kingslayer.toml"), "--nodes=3", "--seed=1", f"--nemesis={scenario}")
     run = judged(tmp_path, *words, limit_s=limit_s, verdicts=["invalid"])
     kinds = {anomaly["kind"] for anomaly in run.summary["anomalies"]}
-    if kind == "snapshot loop" and kinds <= {"stuck", "never recovered", "never caught up"}:
-        raise Unlucky("the bug showed in another form, which hashicorpraft-three-bugs.md gives")
+    if kind == "snapshot loop" and kinds <= {"stuck", "never recovered"}:
+        raise Unlucky("the bug showed in its other form, which hashicorpraft-three-bugs.md gives")
     assert kind in kinds
