@@ -27,6 +27,7 @@ from kingslayer.api.errors import HarnessError
 from kingslayer.clusters.processes.trees import die_with
 
 DESCRIPTORS_MAX: Final = 8
+"""The size of the buffer that receives the descriptors of a child. The process of a run gets three."""
 _CODE: Final = (
     "import gc, sys; gc.disable(); modules = sys.argv[2].split(); sys.path[:] = sys.argv[3:]; "
     f"from {__name__} import serve; serve(int(sys.argv[1]), modules)"
