@@ -55,6 +55,7 @@ class Need:
         return bool(under_way) and all(Effect.REPLACES_NODE in FAMILIES[kind].effects for kind in under_way)
 
 
-def probe_rate(rate: float) -> float:
-    """Return the rate to which a load falls while it rests."""
-    return min(rate, max(PROBE_RATE_MIN, PROBES * rate))
+def probe_rate(rate: float, *, only_probes: bool = False) -> float:
+    """Return the rate to which a load falls while it rests. With `only_probes`, it has no state to keep alive."""
+    share = 0 if only_probes else PROBES
+    return min(rate, max(PROBE_RATE_MIN, share * rate))

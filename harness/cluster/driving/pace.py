@@ -72,6 +72,8 @@ POLL_S: Final = 0.02
 """How often a wait looks at the harness's own state, which costs little."""
 READY_POLL_S: Final = 0.1
 """The period of slower waits, such as those that send a request to a node."""
+STOPPED_POLL_S: Final = 0.5
+"""How often the other stopped clients look whether they may go on. The first one may be in a long operation."""
 PATIENCE_S: Final = 20.0
 """The shortest wait for progress. The workload's liveness bound is added, and overload extends it."""
 RESTART_S: Final = 60.0
@@ -332,6 +334,12 @@ class Pace:
     def is_resting(self, now_s: float) -> bool:
         """Return whether the usual load only probes now. A rate that the user has set holds throughout."""
         return self.plan.adapts.rate and not self._lacks_evidence and self.need.is_resting(now_s)
+
+    def rate_at(self, now_s: float) -> float:
+        """Return the rate of the usual load."""
+        if not self.is_resting(now_s):
+            return self.load.rate
+        return probe_rate(self.load.rate, only_probes=self._only_probes)
 
     def wake_clients(self) -> None:
         """Let all waiting clients ask for their next call."""
@@ -679,6 +687,7 @@ class _PacedSource(Source):
         self._pace = pace
         self._start_ns = -1
         self._has_ended = False
+        self._is_stopped = False
         config = pace.config
         # Both sources draw from one stream of operations, because `inner` resumes. So `next` may switch at any time.
         limited = stagger(1 / config.rate, inner, config.burst_s) if config.rate else inner
@@ -709,11 +718,15 @@ class _PacedSource(Source):
                 pace.wake_clients()
             return None
         if pace.traffic.stops:  # a fault or a check has paused the clients
-            return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
+            self._is_stopped = True
+            if context.worker == 0:
+                return Wait(min(end_ns, now_ns + int(POLL_S * SECOND_NS)))
+            return Wait(now_ns + int(STOPPED_POLL_S * SECOND_NS))
 
-        rate = pace.load.rate
-        if pace.is_resting(now_ns / SECOND_NS):
-            rate = probe_rate(rate)
+        rate = pace.rate_at(now_ns / SECOND_NS)
+        if self._is_stopped or rate > self._throttle.rate:  # the other clients sleep, and know nothing of this
+            self._is_stopped = False
+            pace.wake_clients()
         self._throttle.rate = rate
         source = self._throttle if self._is_always_throttled or rate < config.rate else self._at_full_rate
         if pace.growth and pace.growth.has_calls:

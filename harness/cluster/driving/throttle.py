@@ -18,12 +18,10 @@ HOLDER_CALLS_MAX: Final = 6
 """How many calls a holder may make out of turn. A client that abandons its hold never ends it."""
 WAIT_MIN_NS: Final = 1000
 """Added to each wait, so that rounding never makes it end before the turn has come."""
-LOOK_S: Final = 0.25
-"""How often a waiting client looks whether the rate has risen."""
 
 
 class Throttle(Source):
-    """Lets clients take turns at `rate` calls a second, which may change at any time.
+    """Lets clients take turns at `rate` calls a second. Whoever raises it must wake the waiting clients.
 
     With 20 clients and 8 calls a second, a client's turn comes every 2.5 s, and no claim of one second would ever be
     completed. So a holder does not wait. Its calls delay the turns of the others.
@@ -53,7 +51,7 @@ class Throttle(Source):
                 self._issued += 1
             wait_s = (self._tickets[worker] - self._now_serving) / self.rate
             if wait_s > 0:
-                return Wait(context.time_ns + WAIT_MIN_NS + int(min(wait_s, LOOK_S) * SECOND_NS))
+                return Wait(context.time_ns + WAIT_MIN_NS + int(wait_s * SECOND_NS))
 
         action = self._inner.next(context)
         if type(action) is Call:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.configure import configure
+from kingslayer.harness.cluster.driving import pace
 from kingslayer.harness.cluster.driving.need import AFTER_EDGE_S, Need, probe_rate
 from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.harness.run.observer import Quiet
@@ -39,6 +40,32 @@ def test_of_the_slow_faults_only_a_change_of_members_needs_no_load(kinds, rests)
 
 def test_probes_are_never_more_than_the_load():
     assert [*map(probe_rate, (2, 20, 200))] == [2, 5, 25]
+    assert [probe_rate(rate, only_probes=True) for rate in (2, 20, 200)] == [2, 5, 5]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stops", [True, False], ids=["stopped", "slowed"])
+def test_waiting_clients_sleep_and_all_go_on_at_once(tmp_path, monkeypatch, stops):
+    begin_s, end_s, clients = 2.0, 6.1, 30
+    asked_s = []
+    next_action = pace._PacedSource.next
+
+    def next_in_quiet_time(source, context):
+        asked_s.append(context.time_ns / 1e9)
+        is_quiet = begin_s <= asked_s[-1] < end_s
+        source._pace.traffic.stops = {"test"} if is_quiet and stops else set()
+        source._pace.load.rate = 5 if is_quiet else 300
+        return next_action(source, context)
+
+    monkeypatch.setattr(pace._PacedSource, "next", next_in_quiet_time)
+    values = {"backend": "simulated", "nodes": 1, "seed": 1, "workload": "set", "nemesis": "none"}
+    config = configure("memory", {**values, "rate": 400, "concurrency": clients, "time_limit": 8})
+    events = testbeds.run(config, tmp_path, Quiet(), has_report=False).history.events
+
+    asks_per_s = sum(3 <= time_s < 6 for time_s in asked_s) / 3
+    assert asks_per_s < (4 * clients if stops else clients)
+    resumed = {op.process for op in events if op.type == "invoke" and end_s <= op.time / 1e9 < end_s + 0.35}
+    assert resumed >= {*range(clients)}
 
 
 @pytest.mark.slow
