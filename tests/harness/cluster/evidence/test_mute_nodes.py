@@ -47,8 +47,8 @@ class Troubled(Memory):
     def _facet(self, name, node, options):
         def troubled(method):
             async def call(*args):
-                if (error := self.trouble(node.name, asyncio.get_running_loop().time() - self.booted_s)) == "hang":
-                    await asyncio.Event().wait()
+                while (error := self.trouble(node.name, asyncio.get_running_loop().time() - self.booted_s)) == "hang":
+                    await asyncio.sleep(0.1)  # a node that stops hanging answers the requests that wait
                 if error:
                     await asyncio.sleep(0.1)  # or no time would pass between the tries of a client
                     raise copy(error)
