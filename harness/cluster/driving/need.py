@@ -56,6 +56,6 @@ class Need:
 
 
 def probe_rate(rate: float, *, only_probes: bool = False) -> float:
-    """Return the rate to which a load falls while it rests. With `only_probes`, it has no state to keep alive."""
+    """Return the rate to which a load falls while it rests. Clients that only probe have no holds to renew."""
     share = 0 if only_probes else PROBES
     return min(rate, max(PROBE_RATE_MIN, share * rate))

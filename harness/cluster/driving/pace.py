@@ -73,7 +73,7 @@ POLL_S: Final = 0.02
 READY_POLL_S: Final = 0.1
 """The period of slower waits, such as those that send a request to a node."""
 STOPPED_POLL_S: Final = 0.5
-"""How often the other stopped clients look whether they may go on. The first one may be in a long operation."""
+"""Client 0 wakes the stopped clients. They also look by themselves this often, since it may be in a long operation."""
 PATIENCE_S: Final = 20.0
 """The shortest wait for progress. The workload's liveness bound is added, and overload extends it."""
 RESTART_S: Final = 60.0
