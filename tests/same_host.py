@@ -65,6 +65,7 @@ def state() -> State:
     return {
         "firewall": frozenset(rule for rule in firewall() if not any(word in rule for word in theirs)),
         "links": frozenset(name for name in links() if name not in bridges and bridge_of(name) not in bridges),
+        "Docker networks": frozenset(other_networks()),
         "mounts": frozenset(mounts()),
         "loop devices": frozenset(loops()),
         "network namespaces": frozenset(path.name for path in Path("/run/netns").glob("*")),
@@ -126,6 +127,15 @@ def networks() -> dict[str, str]:
     with engine.connect() as client:
         rows = client.api.networks(filters={"label": engine_runs.LABEL})
     return {row["Id"]: row["IPAM"]["Config"][0]["Subnet"] for row in rows}
+
+
+def other_networks() -> list[str]:
+    """Return the names of the engine's networks without this project's label. A name tells who has left a bridge."""
+    if not isinstance(engine.look(), str):
+        return []
+    with engine.connect() as client:
+        rows = client.api.networks()
+    return [row["Name"] for row in rows if engine_runs.LABEL not in (row["Labels"] or {})]
 
 
 def left_running(number: str) -> list[str]:

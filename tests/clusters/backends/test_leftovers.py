@@ -53,7 +53,6 @@ def elsewhere(
     label = f"{engine_runs.LABEL}.{os.getpid()}"
     monkeypatch.setattr(engine_runs, "LABEL", label)
     monkeypatch.setattr(leftovers, "STARTING_S", 1)
-    monkeypatch.setattr(leftovers, "ENDING_S", 2.0)
     argv = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec", MACHINE, "sh"]
     argv += [sys.executable, "-c", HARNESS, run_id(), label]
     environment = os.environ | {"XDG_CACHE_HOME": str(tmp_path)}
@@ -62,7 +61,8 @@ def elsewhere(
     with subprocess.Popen(argv, stdin=pipe, stdout=pipe, text=True, cwd=tmp_path, env=environment) as harness:
         yield harness
         harness.kill()
-    leftovers.clean()
+    # `clean` would keep the network if the containers are slow to end, and no later run looks for this label.
+    engine_runs.remove(run_id())
 
 
 def run_id() -> str:
