@@ -18,7 +18,7 @@ FOUND = {
     "forwarded-twice": ("register", 1, "value never written"),
     "lease-by-wall-clock": ("lease", 10, "lost early"),
     "new-leader-new-time": ("lease", 3, "lost early"),
-    "read-too-early": ("register", 1, "stale read"),
+    "read-too-early": ("register", 3, "stale read"),
     "snapshot-without-leases": ("lease", 32, "late expiry"),
     "status-from-memory": ("election", 2, "led after it resigned"),
     "tokens-by-leader": ("lock", 3, "broken fencing"),
