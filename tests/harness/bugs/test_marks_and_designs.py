@@ -84,6 +84,7 @@ def test_the_printed_line_makes_a_design_green_and_hides_no_other_bug(tmp_path, 
     assert "tasks.delivery" in project.session(1, 3, "-x")
 
 
+@pytest.mark.timeout(1800)  # six whole sessions, each of which takes minutes beside other tests
 def test_the_bug_of_get_started_stays_known_after_one_triage(tmp_path):
     project = Project(tmp_path, "lock")
     project.session(1, 1, "--cluster-option=bug=anyone-releases")
