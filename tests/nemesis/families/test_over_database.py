@@ -99,6 +99,7 @@ def test_an_elector_gets_a_verdict(tmp_path, behaviour, scenario, verdict):
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(1800)  # a whole suite, one run after the other
 @WITH_POSTGRES
 @pytest.mark.parametrize("cluster_seed", range(1, 6))
 def test_a_correct_elector_passes_its_suite(tmp_path, cluster_seed):
