@@ -78,7 +78,7 @@ def test_no_circumstance_changes_a_verdict(is_heavy):
             id="a drain is no answer",
         ),
         pytest.param(
-            Draw("epochs", "forgets", 0.0, "unlisted status", False, "", True, False, False, True, 6, 841642),
+            Draw("epochs", "forgets", 0.0, "unlisted status", False, "", True, False, False, True, 6, 841645),
             "broken, unknown",
             id="a follower's error takes no task",
         ),
