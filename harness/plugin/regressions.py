@@ -108,7 +108,10 @@ class CaseTest(pytest.Item):
         assert isinstance(regressions, Regressions)
         repetition = regressions.finished(self)
         store_tickets(repetition.sightings)
-        handed_in.update(self, runs=tuple(runs_of_case(repetition, self.nodeid)), replayed=Replayed.of(repetition))
+        # Bugs are counted by version, and the runs of other tests name theirs.
+        runs = runs_of_case(repetition, self.nodeid)
+        runs = [replace(run, outcome=run.outcome.with_tested_version()) for run in runs]
+        handed_in.update(self, runs=tuple(runs), replayed=Replayed.of(repetition))
 
         conclusion = conclude_case(repetition, is_stopped=bool(self.session.shouldstop))
         if conclusion.meaning is Meaning.KNOWN:

@@ -70,6 +70,13 @@ class Outcome(msgspec.Struct, frozen=True):
         record = folder.record()
         return Result(folder, folder.history(), self.summary, record) if record else None
 
+    def with_tested_version(self) -> Outcome:
+        """Return this outcome with the version that its run has stored. A request may leave that to the system."""
+        record = RunFolder(Path(self.summary.store)).record() if self.summary.store else None
+        if record is None:
+            return self
+        return replace(self, config=replace(self.config, version=record.config.version))
+
     @property
     def is_unfit(self) -> bool:
         """Whether the run has only shown that this system cannot have one of its faults."""

@@ -16,6 +16,8 @@ from kingslayer.harness.cli.main import cli
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.night import run_night
+from kingslayer.harness.session.record import read_record
+from kingslayer.harness.session.result import result_of
 from kingslayer.options.config import RunConfig
 from kingslayer.reports import html  # noqa: F401 (inner sessions must find numpy loaded)
 from tests.regression_cases import DOUBLE_GRANT, written
@@ -53,6 +55,15 @@ def test_a_case_runs_at_its_own_size_and_excuses_no_other_case(pytester):
     written(RUN, bug=STALE, name="closed")
     pytester.runpytest("regressions", *CLUSTER).assert_outcomes(failed=1, xfailed=1)
     assert len(RunFolder(Path("store/latest")).record().nodes) == 4
+
+
+def test_a_bug_that_a_case_and_a_test_both_show_is_one_bug(pytester):
+    """The case names no version, and the test's run does."""
+    pytester.makepyfile(test_it="def test_it(run_workload): run_workload(time_limit=1, rate=200)")
+    written(RUN, bug=STALE, known="T-1")
+    pytester.runpytest("test_it.py", "regressions", *CLUSTER).assert_outcomes(xfailed=2)
+    (bug,) = result_of(read_record(Path("store/latest-session").resolve())).known
+    assert bug.hits == 2
 
 
 @pytest.mark.parametrize("ini", ["", "testpaths = unit"])
