@@ -120,8 +120,9 @@ def test_an_early_stop_heals_and_checks(tmp_path: Path, backend_name: str, numbe
     assert (summary.verdict, summary.cause) == ("unknown", "interrupted")
     assert all(fault.verified for fault in summary.faults)
     assert [op.type for op in history.events if op.process == NEMESIS][-1] == "ok"
-    # If the removal takes longer than the command may, a process that the command leaves behind finishes it.
-    until_now(lambda: not servers_on_host(tmp_path) and not remains(run_id), "nothing of the run is left")
+    assert not servers_on_host(tmp_path)
+    # The command quits within ten seconds. If the removal takes longer, a background process finishes it.
+    until_now(lambda: not remains(run_id), "nothing of the run is left")
 
 
 @MOSTLY_NETNS
