@@ -108,8 +108,8 @@ class CaseTest(pytest.Item):
         assert isinstance(regressions, Regressions)
         repetition = regressions.finished(self)
         store_tickets(repetition.sightings)
-        # Bugs are counted by version, and the runs of other tests name theirs.
         runs = runs_of_case(repetition, self.nodeid)
+        # Results group bugs by version. Without one, a bug that another test shows as well would be listed twice.
         runs = [replace(run, outcome=run.outcome.with_tested_version()) for run in runs]
         handed_in.update(self, runs=tuple(runs), replayed=Replayed.of(repetition))
 
