@@ -87,8 +87,10 @@ class Hold:
         if self.ending is None or self.ending.invocation.f in _REPEATED_GRANTS or self.is_undelivered:
             return None
 
+        # A late call that begins at the instant at which the ending returns may still have come first.
+        may_be_disturbed = self.disturbed_ns != NEVER_COMPLETES and self.disturbed_ns <= self.ending.end_ns
+        may_be_after_loss = may_be_disturbed or self.expiry_ns < self.ending.end_ns
         # If a release was repeated, one of the two may have arrived after the other had ended the hold.
-        may_be_after_loss = self.ending.end_ns > min(self.expiry_ns, self.disturbed_ns)
         return self.ending if self.retries or may_be_after_loss else None
 
     @property

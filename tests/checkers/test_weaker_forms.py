@@ -42,6 +42,13 @@ TTL, LAST = 5, 30
             "complete t w1 0 @ 4-5",
             "complete t w1 0 @ 14-15",
         ),
+        (
+            {},
+            "claimed after its completion",
+            ["next t w2 0 @ 14-15", "complete t w2 0 @ 16-17", "next t w3 0 @ 30-31"],
+            "fail t w1 0 @ 31-32",
+            "fail t w1 0 @ 17-18",
+        ),
         ({}, "lost early", [], "complete t w1 0!! @ 4-5", "complete t w1 0! @ 4-5"),
         ({}, "phantom task", [], "next u w2 0 @ 4-5", "next #7 w2 0 @ 4-5"),
         ({}, "completion lost", ["complete t w1 0 @ 4-5"], "status t submitted 0 @ 6-7", "status t - @ 6-7"),
