@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from itertools import combinations, groupby
+from math import inf
+from statistics import median
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from kingslayer.checkers.elections.late_work import TURNS
+from kingslayer.checkers.elections.late_work import LONG_NS, PACE_SHARE, TURNS, late_work_in
 from kingslayer.checkers.elections.work import SingleWorker
-from kingslayer.checkers.elections.work_log import NOTICE_NS, TURN_NS_MAX
+from kingslayer.checkers.elections.work_log import NOTICE_NS, TURN_NS_MAX, Shard, work_in
 from kingslayer.history.op import WORK
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history, stall
 from tests.seeds import examples
@@ -92,21 +95,35 @@ def test_an_overlap_is_no_evidence(letters, handovers):
 
 def works_side_by_side(letters, step_s):
     """Try each stretch of the work of each pair of nodes."""
+    steps = [len(rest) + 1 for _, rest in re.findall(r"(\d)(?=( *)\1)", letters)]
+    period_s = median(steps) * step_s if steps else 0
     for pair in combinations("123", 2):
         own = [(letter, step * step_s) for step, letter in enumerate(letters, 1) if letter in pair]
         turns = [[at_s for _, at_s in turn] for _, turn in groupby(own, lambda action: action[0])]
+        rests_s = [later[0] - earlier[-1] for earlier, later in zip(turns, turns[2:], strict=False)]
         for first, end in combinations(range(len(turns) + 1), 2):
             stretch = turns[first:end]
             if len(stretch) < TURNS:
                 continue
-            rests_s = [later[0] - earlier[-1] for earlier, later in zip(stretch, stretch[2:], strict=False)]
+            rest_s = max(rests_s[first : end - 2])
             overlap_s = stretch[-2][-1] - LOOK_S - stretch[1][0]
-            if max(rests_s) <= TURN_NS_MAX / SECOND_NS and overlap_s > NOTICE_NS / SECOND_NS:
+            if rest_s <= TURN_NS_MAX / SECOND_NS and overlap_s > NOTICE_NS / SECOND_NS:
+                return True
+
+            # A slow leader may rest for longer. Then both nodes must keep its pace for the whole of a long overlap.
+            before_s, after_s = [inf, *rests_s][first], [*rests_s, inf][end - 2]
+            is_whole = rest_s <= 2 * period_s < min(before_s, after_s)
+            actions = min(sum(map(len, stretch[second:-1:2])) for second in (1, 2))
+            if is_whole and overlap_s > LONG_NS / SECOND_NS and actions * period_s >= PACE_SHARE * overlap_s:
                 return True
     return False
 
 
 @settings(max_examples=examples(200))
 @given(st.text("1122 3", min_size=1, max_size=24).filter(str.strip), st.sampled_from([0.25, 0.5, 2.0]))
+@example("121 12121", 2.0)
 def test_the_checker_agrees_with_the_oracle(letters, step_s):
+    """The oracle is about overlaps. A very uneven pace can also make a burst, which test_late_work.py covers."""
+    told = history([work(letters, step_s)])
+    assume(not any(late.is_burst for late in late_work_in(told, Shard(work_in(told), ()), None)))
     assert found(letters, step_s=step_s) == (TWO if works_side_by_side(letters, step_s) else "valid")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import signal
 from collections import Counter
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kingslayer.checkers.every_run.log_patterns import LogPatterns
@@ -23,6 +23,7 @@ DAMAGE = "damages-data"
 LETS_EXIT = ("replaces-node",)
 LINE_BYTES = 10
 AFTER_THE_RUN = 1000
+PANIC = {"pattern": "panic", "place": "", "is_own": False, "shortage": ""}
 
 nodes, rarely = st.sampled_from(NODES), st.sampled_from([False, False, False, True])
 lines = st.fixed_dictionaries(
@@ -99,7 +100,8 @@ class Model:
         self._record(ENDED, node, value)
         may_stop = not server.met.isdisjoint((*STOPPING, DAMAGE))
         may_exit = code >= 0 and not effects_on(node, self.active).isdisjoint(LETS_EXIT)
-        is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or alarm
+        is_told_by_alarm = alarm and code != -signal.SIGSEGV  # a server may survive a panic, and fault later
+        is_explained = may_stop or may_exit or blames_machine or code == 128 + SIGKILL or is_told_by_alarm
         fails_unprovoked = code != 128 + SIGKILL and not self.faults and not blames_machine
         if not is_by_design and code != -SIGKILL and (fails_unprovoked or not is_explained):
             self.crashes.setdefault((node, code, bool(alarm)), value["time_ns"])
@@ -120,6 +122,7 @@ def effects_on(node: str, faults: dict[int, tuple[list[str], str]]) -> set[str]:
 
 
 @given(st.lists(steps, min_size=4, max_size=14))
+@example([("inject", ["n1"], "pauses"), ("log", "n1", PANIC), ("end", "n1", -signal.SIGSEGV, False, False, True)])
 def test_the_anomalies_are_what_no_fault_explains(run: list[tuple]) -> None:
     """Each node has one for its first such end of each kind, and for its first such line of each pattern and place."""
     model = Model()
