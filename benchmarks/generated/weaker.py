@@ -27,7 +27,8 @@ DESIGNS = {
 
 
 def entries_in(advice):
-    return tomllib.loads(advice.partition(": ")[2]).get("without", [])
+    """Return what a sentence of advice would withdraw. If several faults fit, it offers nothing to paste."""
+    return tomllib.loads(advice.partition("declare it: ")[2]).get("without", [])
 
 
 def is_advised_well(project, bug, folder, seeds):

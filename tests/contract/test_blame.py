@@ -74,6 +74,7 @@ def test_the_advice_names_all_faults_that_fit_and_offers_no_line(seen):
     summary = judged("lock", seen(struck("clock", 2), struck("power", 5)))
     assert "several faults fit (clock, power)" in summary.reasons[-1]
     assert "without" not in summary.reasons[-1]
+    assert entries_in(summary.reasons[-1]) == []
     assert {anomaly.circumstances.blamed for anomaly in summary.anomalies} == {(2, 5)}
 
 

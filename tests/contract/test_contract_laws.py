@@ -1,7 +1,7 @@
 """The laws of the contract, on the histories of drawn servers."""
 
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -89,6 +89,7 @@ def test_a_further_withdrawal_never_accuses_a_valid_history(facet, moves, ttl_s,
     while more := advised(facet, done, without):
         assert not set(more) <= set(without)
         without += more
+    assume(not broken(facet, done, without))  # there is no advice while several faults fit
 
     promise = data.draw(st.sampled_from(sorted(contract_of(facet).promises)))
     occasion = data.draw(st.sampled_from(["", " under restart", " under pause, clock"]))
