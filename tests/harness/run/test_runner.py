@@ -18,7 +18,6 @@ from kingslayer.clusters.backends.in_process import MemoryNode
 from kingslayer.clusters.systems.memory import Memory, MemoryBackend
 from kingslayer.clusters.systems.memory.bugs.register import REGISTER_BUGS
 from kingslayer.harness.run.observer import Result
-from kingslayer.harness.run.remarks import stall_remarks
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.history import History
 from kingslayer.history.op import END, NEMESIS, STATUS
@@ -211,9 +210,9 @@ class Crashing(RegisterWorkload):
 
 def test_a_checker_that_crashes_makes_the_run_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workloads, "WORKLOADS", {"crashing": Crashing})
-    result = run_one(config(workload="crashing", time_limit_s=0.3), tmp_path)
-    assert (result.summary.verdict, result.summary.exit_code) == ("unknown", 3)
-    (reason,) = [each for each in result.summary.reasons if each not in stall_remarks(result.history)]
+    summary, _ = virtual_runs.run(config(workload="crashing", time_limit_s=0.3), tmp_path)
+    assert (summary.verdict, summary.exit_code) == ("unknown", 3)
+    (reason,) = summary.reasons
     assert gives(reason, "crashing", "ZeroDivisionError: bug", "test_runner.py")
 
 
