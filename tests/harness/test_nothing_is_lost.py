@@ -22,10 +22,13 @@ from hypothesis import strategies as st
 from tests.source import ROOT
 from tests.support.generated.chosen_bugs import BUGS, FATAL_KEY, PANICS, SYSTEM, WRONG_VALUE, plan_of
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # each example is a whole session
-
 SESSIONS = settings(max_examples=max(4, settings().max_examples // 6))
-"""Each example starts several processes."""
+"""Each example is a whole session, with several processes."""
+SECONDS_PER_SESSION = 30
+"""The limit only ends a hang, so it grows with the series."""
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(max(900, SESSIONS.max_examples * SECONDS_PER_SESSION))]
+
 NONE = frozenset()
 bug_sets = st.frozensets(st.sampled_from(BUGS), max_size=2)
 
