@@ -14,6 +14,7 @@ from tests.contract.behaviours import (
     contract_of,
     early_ends,
     end,
+    judged,
     played,
     struck,
     submit,
@@ -89,7 +90,8 @@ def test_a_further_withdrawal_never_accuses_a_valid_history(facet, moves, ttl_s,
     while more := advised(facet, done, without):
         assert not set(more) <= set(without)
         without += more
-    assume(not broken(facet, done, without))  # there is no advice while several faults fit
+    reasons = judged(facet, done, without).reasons
+    assume(not any("several faults fit" in reason for reason in reasons))  # then there is no line to paste
 
     promise = data.draw(st.sampled_from(sorted(contract_of(facet).promises)))
     occasion = data.draw(st.sampled_from(["", " under restart", " under pause, clock"]))
