@@ -4,8 +4,9 @@ LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2)
 # Each process has one cluster at a time.
 CLUSTERS := $(PARALLEL) 3
 SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
+CHOICE := --tier=rest
 
-.PHONY: fetch quick rest rest-local rest-real
+.PHONY: fetch quick chosen rest rest-local rest-real
 
 # Fetch the servers and build the images that `make test-all` needs; its tests download nothing.
 fetch: .venv/.kernels
@@ -14,15 +15,19 @@ fetch: .venv/.kernels
 # `make test` without lint and types.
 quick: .venv/.kernels
 	$(BIN)/python -m tests.fetch etcd
-	$(PYTEST) $(PARALLEL) $(CORES) -m 'not slow'
+	$(PYTEST) $(PARALLEL) $(CORES) --tier=cheap
 
 # The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
 # What `make test-all` adds to `make test`.
 rest: .venv/.kernels
 	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local docs
 
+# What .ci/run adds to `make test`: tests/tiers.py chooses among the rest.
+chosen:
+	$(MAKE) --no-print-directory rest CHOICE=--tier=chosen
+
 rest-local: fetch
-	$(PYTEST) $(LOCAL) -m 'slow and not real'
+	$(PYTEST) $(LOCAL) -m 'not real' $(CHOICE)
 
 rest-real: fetch
-	$(PYTEST) $(CLUSTERS) -m 'slow and real'
+	$(PYTEST) $(CLUSTERS) -m real $(CHOICE)

@@ -38,9 +38,10 @@ for number in STOPPING:
         signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     """Add the options that the Makefile uses."""
-    parser.addoption("--soak", action="store_true", help="run the tests that the gate leaves out, and print rates")
+    pluginmanager.import_plugin("tests.tiers")
+    parser.addoption("--record-costs", action="store_true", help="write the times of these tests to tests/costs.json")
     parser.addoption("--costs", type=int, default=0, metavar="N", help="print the N files that took most CPU time")
     parser.addoption("--rounds", type=int, default=1, help="with --soak: how often each test runs")
 
@@ -48,10 +49,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Add the fixture `wording`, keep the runs of failed tests, and check that the session leaves the host clean."""
     config.pluginmanager.import_plugin("tests.wording")
-    config.pluginmanager.import_plugin("tests.tiers")
-    config.pluginmanager.import_plugin("tests.costs")
     if hasattr(os, "fork"):  # on Windows, only the tests that need no nodes can run
-        config.pluginmanager.import_plugin("tests.support.real.backends")
+        for name in ("inner", "measuring", "time_limits", "support.real.backends"):
+            config.pluginmanager.import_plugin(f"tests.{name}")
     config.pluginmanager.register(failed_runs)
     config.pluginmanager.import_plugin("tests.chance")
     config.pluginmanager.import_plugin("tests.rates" if config.getoption("soak") else "tests.gate")

@@ -1,41 +1,26 @@
-"""A plugin that prints the files whose tests took the most CPU time, with that of their child processes."""
+"""What each test costs, by the figures of costs.json. `make costs` measures them again."""
 
-import os
-from collections import Counter
+from __future__ import annotations
 
-import pytest
+import functools
+import json
+from pathlib import Path
 
-SPENT = Counter()
-_last_s = 0.0
-
-
-def _lap_s():
-    global _last_s
-    before_s, _last_s = _last_s, sum(os.times()[:4])
-    return _last_s - before_s
-
-
-def pytest_collection_finish():
-    """Charge no test for the collection."""
-    _lap_s()
+FILE = Path("tests/costs.json")
+"""Below pytest's root. For each file and test, it has the CPU seconds, and the seconds from start to end."""
+CHEAP_S = 0.05
+DEAR_S = 1.0
+WORKERS = 4
+"""A test that waits occupies one of this many worker processes."""
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport():
-    """Attach the time to the report, which xdist sends to the controller."""
-    report = yield
-    report.cpu_s = _lap_s()
-    return report
+def cost_of(cpu_s: float, wall_s: float) -> float:
+    """Return a test's CPU time, or what its waiting is worth if that is more."""
+    return max(cpu_s, wall_s / WORKERS)
 
 
-def pytest_runtest_logreport(report):
-    """Add the time to that of the file."""
-    SPENT[report.fspath] += getattr(report, "cpu_s", 0.0)
-
-
-def pytest_terminal_summary(terminalreporter, config):
-    """Print as many files as --costs asks for."""
-    if count := config.getoption("costs"):
-        terminalreporter.section(f"{SPENT.total():.0f} CPU seconds in tests; the most expensive files")
-        for name, seconds in SPENT.most_common(count):
-            terminalreporter.line(f"{seconds:6.1f}  {name}")
+@functools.cache
+def recorded(root: Path) -> dict[str, float]:
+    """Return the cost of each test that has an entry."""
+    files = json.loads((root / FILE).read_text(encoding="utf-8"))
+    return {f"{file}::{name}": cost_of(*times) for file, tests in files.items() for name, times in tests.items()}

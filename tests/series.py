@@ -1,7 +1,8 @@
 """The long series of whole runs, of which the gate runs only a sample. The soak runs all their cases.
 
-A series is one test over many servers, planted bugs or scenarios. Each entry says that the gate takes every Nth case,
-beginning with the first. Tests of stored releases, of each fault's heal, and of clean-up are never sampled.
+A series is one test over many servers, planted bugs or scenarios. Each entry says that the gate takes every Nth case.
+The next commit takes the next cases.
+Tests of stored releases, of each fault's heal, and of clean-up are never sampled.
 """
 
 EVERY_NTH = {

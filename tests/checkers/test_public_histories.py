@@ -22,8 +22,6 @@ import pytest
 from kingslayer.addons.histories.check import check
 from kingslayer.api.errors import HistoryError
 
-pytestmark = pytest.mark.slow
-
 _NAMED = os.environ.get("KINGSLAYER_PUBLIC_HISTORIES")
 _FOLDER = Path(_NAMED or Path(__file__).parents[4] / "shared/data/histories")
 _LIMIT_S = 60.0

@@ -23,8 +23,6 @@ from tests.checkers.drawn_tasks import draw
 from tests.checkers.histories import Did, fault, history
 from tests.checkers.lock_histories import Locks
 
-pytestmark = pytest.mark.slow
-
 OWNER = ["owner_check"]
 PROMISES = ["lasting_status", "exhaustive_claims"]
 TTL, LAST = 5, 30

@@ -10,8 +10,6 @@ import pytest
 from benchmarks.simulated import runs
 from tests.source import ROOT
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("seeds", [1, pytest.param(3, marks=pytest.mark.soak)])
 def test_the_coordinator_is_valid_in_every_workload(seeds: int) -> None:

@@ -22,8 +22,6 @@ from tests.direct import DIRECT
 from tests.source import ROOT
 from tests.support.local.local_node import LocalNode
 
-pytestmark = pytest.mark.slow
-
 PATIENCE_S = 60.0
 SECTIONS = (
     (ROOT / "docs/addons/coordinator.md")

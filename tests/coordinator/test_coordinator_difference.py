@@ -14,8 +14,6 @@ from kingslayer.clusters.systems.coordinator.system import Coordinator
 from tests.support.local.local_coordinator import Asking
 from tests.support.local.local_node import booted
 
-pytestmark = pytest.mark.slow
-
 TASKS = 30
 
 

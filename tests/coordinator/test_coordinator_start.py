@@ -26,8 +26,6 @@ from kingslayer.coordinator.node.recovery import BLOCK
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 MEMBERS = "127.0.0.1:1,127.0.0.1:2"
 
 

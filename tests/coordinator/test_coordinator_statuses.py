@@ -14,8 +14,6 @@ from tests.support.local.local_coordinator import Asking
 from tests.support.local.local_node import LocalNode, booted
 from tests.support.local.registers import REGISTERS
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def own_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:

@@ -16,8 +16,6 @@ from kingslayer.team import UnreachableError, connect
 from tests.source import ROOT
 from tests.support.local.local_node import LocalNode
 
-pytestmark = pytest.mark.slow
-
 RELEASES = {"0.2": "3372335", "0.10": "deba26af"}
 """The first release that can be upgraded node by node, and the last one."""
 PHASE_TASKS = 15

@@ -19,8 +19,6 @@ from kingslayer.coordinator.raft.members import decode, founded
 from kingslayer.coordinator.raft.messages import LogEntry, Snapshot
 from tests.support.local.local_node import LocalNode
 
-pytestmark = pytest.mark.slow
-
 
 def later_data(members):
     """Return writes of a later release, by what is new in them."""

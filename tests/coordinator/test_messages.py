@@ -8,8 +8,6 @@ from kingslayer.coordinator.machine.outcome import DONE, outcome
 from kingslayer.coordinator.raft.messages import AppendEntries
 from tests.coordinator.test_schedules import Table
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def table() -> Table:

@@ -17,8 +17,6 @@ from kingslayer.coordinator.raft.core import Raft
 from kingslayer.coordinator.raft.members import founded
 from kingslayer.coordinator.raft.messages import AppendEntries, Install, LogEntry
 
-pytestmark = pytest.mark.slow
-
 TIMING = RaftTiming(heartbeat=1, election=10)
 TICK_US = 20_000
 ENTRIES_MAX = 4

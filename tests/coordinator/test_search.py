@@ -6,8 +6,6 @@ import pytest
 
 from tests.support.simulated.search import search
 
-pytestmark = pytest.mark.slow
-
 BUGS = {
     "votes-counted-by-number": (4, "leader completeness"),
     "vote-by-length": (17, "leader completeness"),

@@ -11,8 +11,6 @@ from kingslayer.coordinator.node.parts import NodeComponents
 from tests.support.simulated.invariants import Violation
 from tests.support.simulated.services import WORKLOADS, simulate
 
-pytestmark = pytest.mark.slow
-
 FOUND = {
     "answer-by-index": ("register", 1, "lost update"),
     "forwarded-twice": ("register", 1, "value never written"),

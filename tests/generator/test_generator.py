@@ -38,8 +38,6 @@ from kingslayer.history.op import NEMESIS, Call
 from tests.harness.simulator import MS, Done, NeverEndsError, World
 from tests.seeds import examples
 
-pytestmark = pytest.mark.slow
-
 seeds = st.integers(0, 10_000)
 worlds = st.builds(
     World,

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import signal
-import subprocess
 import sys
 import threading
 import time
@@ -31,11 +30,10 @@ from kingslayer.nemesis import FAMILIES, Family, family
 from kingslayer.nemesis.measure import require_running, signal_servers, wait_states
 from kingslayer.nemesis.targets import TargetParams, pick
 from kingslayer.reports.faults import fault_text
+from tests import inner
 from tests.addons.libraries.file_libraries import RecordLock
 from tests.source import ROOT
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 NODE = ROOT / "examples/maelstrom_node.py"
 
@@ -235,7 +233,6 @@ def test_lock(is_racy):
 """
 
 
-@pytest.mark.slow
 def test_a_night_holds_tests_of_libraries_and_programs(monkeypatch):
     """Their runs get the night's seed and come into its store. A test that fails after a valid check is an error."""
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
@@ -289,7 +286,7 @@ def test_the_run_of_a_program_is_shrunk(monkeypatch):
     stored = latest()
     monkeypatch.setattr(LocalExecutor, "run", lambda _, config: Outcome(config, stored.summary()))
     found = shrinking.shrink(stored.path, Path("regressions"), print, kind="", minutes=1, jobs=1)
-    done = subprocess.run([sys.executable, "-m", "pytest", found.test], capture_output=True, text=True)
+    done = inner.run([sys.executable, "-m", "pytest", found.test], capture_output=True, text=True)
     assert gives(done.stdout, "INVALID", "1 failed"), done.stdout
     assert (list(latest().record().nodes), latest().history().faults) == (["a"], ())
 

@@ -20,8 +20,6 @@ from kingslayer.history.op import Op
 from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 
-pytestmark = pytest.mark.slow
-
 JUNK: list[Any] = [None, 7, -3, 1.5, "x", "", [], {}, True, [1], [[1]], [None, None], {"a": 1}, 1 << 70]
 MANGLED = 60
 

@@ -19,6 +19,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from tests import inner
 from tests.source import ROOT
 from tests.support.generated.chosen_bugs import BUGS, FATAL_KEY, PANICS, SYSTEM, WRONG_VALUE, plan_of
 
@@ -27,7 +28,7 @@ SESSIONS = settings(max_examples=max(4, settings().max_examples // 6))
 SECONDS_PER_SESSION = 30
 """The limit only ends a hang, so it grows with the series."""
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(max(900, SESSIONS.max_examples * SECONDS_PER_SESSION))]
+pytestmark = [pytest.mark.timeout(max(900, SESSIONS.max_examples * SECONDS_PER_SESSION))]
 
 NONE = frozenset()
 bug_sets = st.frozensets(st.sampled_from(BUGS), max_size=2)
@@ -117,9 +118,7 @@ def run_in(folder, known, *argv):
     (folder / "known.toml").write_text(text)
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     argv = [str(Path(sys.executable).with_name(argv[0])), *argv[1:]]
-    return subprocess.run(
-        argv, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    )
+    return inner.run(argv, cwd=folder, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
 def named_in(text):

@@ -203,7 +203,6 @@ def test_other_spellings_mean_the_same(seed: int, form: str) -> None:
     assert meaning(found[1]) == meaning(pair(events, "general"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("form", kernel_forms.FORMS)
 @pytest.mark.parametrize("seed", range(60))
 def test_damage_is_never_read(seed: int, form: str) -> None:

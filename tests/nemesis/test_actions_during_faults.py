@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
+from tests import inner
 from tests.clusters.systems.described.test_described import SMALL, write
 from tests.support.real.judged import COMMAND, judged, latest, scheduled
 from tests.support.real.own_cache import environment
 from tests.support.real.stand_in import ADMIN, NO_CAS, description
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 def admin(action, node, start_s):
@@ -46,9 +45,7 @@ def test_the_suite_uses_the_actions_that_a_server_has(tmp_path):
 
     def suite(*words):
         argv = [COMMAND.with_name("pytest"), "--cluster=3", "--cluster-backend=netns", "--cluster-seed=1", *words]
-        return subprocess.run(
-            argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True
-        ).stdout
+        return inner.run(argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True).stdout
 
     plan = suite("--setup-plan", "-k", "admin-during-partition-register")
     assert "test_scenario[admin-during-partition-register]" in plan

@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.real.ordinary_user import as_user
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 SERVER = """
 import json, sys

@@ -23,6 +23,7 @@ from kingslayer.harness.cluster.evidence.recovery import silent_nodes
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
+from tests import inner
 from tests.support.real.clock_servers import shows_offset
 from tests.support.real.judged import COMMAND
 from tests.support.real.own_cache import environment
@@ -30,7 +31,7 @@ from tests.support.real.remains import servers_on_host
 from tests.support.real.waiting import until, until_now
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 RUN = ("run", "coordinator", "--backend", "netns", "--nodes", "3", "--rate", "100")
 NAMES = ["n1", "n2", "n3"]
@@ -293,6 +294,6 @@ def test_kill_9_under_overlapping_faults_leaves_nothing(tmp_path: Path) -> None:
         run.kill()
         run.wait()
         until_now(lambda: not servers_on_host(tmp_path), "no server is left")
-    done = subprocess.run([COMMAND, "check", "store/latest", "--json"], cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run([COMMAND, "check", "store/latest", "--json"], cwd=tmp_path, capture_output=True, text=True)
     summary = json.loads(done.stdout)
     assert (summary["anomalies"], summary["cause"]) == ([], "interrupted"), done.stdout

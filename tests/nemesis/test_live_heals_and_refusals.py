@@ -9,7 +9,7 @@ from kingslayer.clusters.backends.namespaces import has_loop_devices
 from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 LOG_SERVER = """
 [server]

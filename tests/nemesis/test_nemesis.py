@@ -16,7 +16,7 @@ from kingslayer.nemesis.grudge import SHAPES, grudge
 from tests.support.real.servers import Servers, started
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 

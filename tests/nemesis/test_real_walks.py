@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.real.judged import judged, latest
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,6 @@ from kingslayer.nemesis.schedule.write import fault_table
 from tests.harness.silent import Silent
 from tests.support.simulated.without_status import Coordinator, Unknown
 
-pytestmark = pytest.mark.slow
-
 WALK = scenarios.shipped("quorum-walk")
 SLOW_DISK = '{ kind = "disk", at = 1, lasts = %s, params = { nodes = ["n1"], target = "one", trouble = "%s"%s } }'
 CRASH = '{ kind = "%s", at = 2, lasts = 2, params = { nodes = ["n1"], target = "one" } }'
@@ -122,7 +120,6 @@ def test_a_step_ends_soon_after_a_write_that_was_sent_during_it(walked):
         assert 0 <= end.time - min(each.end_ns for each in writes if each.begin_ns >= begin.time) < 2e6
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("workload", "f", "ttl"),
     [("lock", "try_acquire", "ttl_s"), ("election", "campaign", "ttl_s"), ("task-claim", "claim", "timeout_s")],

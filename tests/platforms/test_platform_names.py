@@ -19,8 +19,6 @@ import pytest
 
 from tests.source import ROOT, product_files
 
-pytestmark = pytest.mark.slow
-
 MODULES = {"errno", "fcntl", "grp", "mmap", "os", "pwd", "resource", "select", "signal", "socket", "time"}
 NEED_LINUX = (
     "clusters/agent/*",
@@ -70,7 +68,6 @@ def names_in(path: Path) -> set[str]:
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("platform", "left_out", "control"),
     [("darwin", NEED_LINUX, "os.sched_getaffinity"), ("win32", NEED_LINUX + NEED_POSIX, "signal.SIGKILL")],

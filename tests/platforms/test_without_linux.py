@@ -17,8 +17,6 @@ from tests.source import ROOT
 from tests.support.real.waiting import until_now
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 COMMANDS = """
 import contextlib, io, json, shlex, sys
 from kingslayer.harness.cli.main import run_command

@@ -25,8 +25,6 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.harness.silent import Silent
 from tests.nemesis.scenarios.test_orchestrators import WORK_PROMISES
 
-pytestmark = pytest.mark.slow
-
 
 class BrokerClient(MemoryFacet):
     def __init__(self, broker):

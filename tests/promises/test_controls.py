@@ -5,8 +5,6 @@ import pytest
 from benchmarks.generated.controls import CONTROLS, SIMULATED, Score, by_run, play, score_of
 from kingslayer.promises import member_situations, situations, store_situations
 
-pytestmark = pytest.mark.slow
-
 SEED = 3
 FIRST = {control.situation: control for control in reversed(CONTROLS)}
 
@@ -22,7 +20,7 @@ def test_each_situation_has_a_control(situation):
 @pytest.mark.parametrize(
     "controls",
     [
-        pytest.param(controls, id=run, marks=pytest.mark.slow if controls[0] in FIRST.values() else pytest.mark.soak)
+        pytest.param(controls, id=run, marks=() if controls[0] in FIRST.values() else pytest.mark.soak)
         for run, controls in by_run(CONTROLS).items()
         if controls[0].backend == SIMULATED
     ],

@@ -5,7 +5,7 @@ import pytest
 from benchmarks.generated.controls import CONTROLS, REAL, Score, play, score_of
 from tests.chance import Unlucky
 
-pytestmark = [pytest.mark.soak, pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.soak, pytest.mark.real, pytest.mark.netns]
 
 
 @pytest.mark.parametrize("control", [control for control in CONTROLS if control.backend == REAL], ids=str)

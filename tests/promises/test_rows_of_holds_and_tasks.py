@@ -41,8 +41,6 @@ from tests.support.generated.servers import WORKLOADS, run
 from tests.workloads import test_life_cycles as written
 from tests.workloads.test_plain_services import config as plain
 
-pytestmark = pytest.mark.slow
-
 WRONG = cases()[1]
 USUAL = RunConfig(system="memory", backend="simulated", nodes=3, nemesis=(), seed=1, rate=100.0, time_limit_s=8.0)
 

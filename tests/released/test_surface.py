@@ -9,8 +9,6 @@ import pytest
 
 from tests.released import surface
 
-pytestmark = pytest.mark.slow
-
 SURFACE = json.loads(Path(__file__).with_name("surface.json").read_text())
 HINT = "the last release shows these: keep them, or give the upgrade step in the changelog and take them off the list"
 

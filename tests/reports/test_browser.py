@@ -22,8 +22,6 @@ from tests.reports.stage import Server
 from tests.reports.test_report_html import EVIL, evil_run
 from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 
-pytestmark = pytest.mark.slow
-
 Runs = dict[str, RunFolder]
 RED_PIXELS = """(canvas, [top, height]) => {
   const { data, width } = canvas.getContext("2d").getImageData(0, top, canvas.width, height), xs = [];

@@ -228,7 +228,6 @@ def test_an_old_answer_is_not_drawn_on() -> None:
     assert [(part.start_ns // S, part.end_ns // S) for part in lane.segments] == [(0, 3), (60, 60)]
 
 
-@pytest.mark.slow
 def test_rates_count_every_completion_and_quantiles_are_of_all() -> None:
     """Thinning is for the eye only: rates and quantiles are over every operation, and the slowest stay in sight."""
     run = sample(50_000)

@@ -98,7 +98,6 @@ def test_the_page_needs_no_network() -> None:
     assert policy.startswith("default-src 'none';")
 
 
-@pytest.mark.slow
 def test_a_real_run_makes_a_small_page() -> None:
     """50,000 operations take half a megabyte."""
     run = sample(60_000, anomalies=3)

@@ -1,17 +1,14 @@
 """The page of pytest sessions in a real browser, as somebody sees it who has downloaded an artifact."""
 
 import shutil
-import subprocess
 import sys
 
-import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect
 
+from tests import inner
 from tests.harness.plugin.test_session_page import MEMORY, MIXED
 from tests.reports import stage
-
-pytestmark = pytest.mark.slow
 
 SEVERAL_PROMISES = """
 def test_stale_release(run_workload):
@@ -24,10 +21,10 @@ def test_one_click_leads_from_each_failure_to_its_proof(tmp_path):
     (tmp_path / "test_own.py").write_text(MIXED + SEVERAL_PROMISES)
     for shard, tests in (("a #1", "stale"), ("b", "not stale")):
         argv = [sys.executable, "-m", "pytest", *MEMORY, "-k", tests, f"--cluster-store=first/{shard}"]
-        assert subprocess.run(argv, cwd=tmp_path, check=False).returncode == 1
+        assert inner.run(argv, cwd=tmp_path, check=False).returncode == 1
     shutil.copytree(tmp_path / "first", tmp_path / "second")  # links become copies, as in GitHub's artifacts
     shutil.rmtree(tmp_path / "first")
-    subprocess.run([stage.COMMAND, "report", "a #1", "b"], cwd=tmp_path / "second", check=True)
+    inner.run([stage.COMMAND, "report", "a #1", "b"], cwd=tmp_path / "second", check=True)
     downloaded = (tmp_path / "second").rename(tmp_path / "third")
     with stage.chromium() as browser:
         page, errors = browser.new_page(viewport={"width": 800, "height": 900}), []

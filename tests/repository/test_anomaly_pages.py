@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from benchmarks.attacks import bugs
 from benchmarks.manual import anomalies
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.memory import Memory
 from kingslayer.history.kinds import kinds, plain_name
 from tests.source import ROOT
-
-pytestmark = pytest.mark.slow
 
 
 def test_the_pages_are_up_to_date() -> None:

@@ -13,17 +13,13 @@ from benchmarks._peer import Timed, cell, ratio, timed
 from tests.support.real.waiting import until_now
 from tests.tiny_benchmarks import assert_prints_figures, benchmarks_with
 
-pytestmark = pytest.mark.slow
 
-
-@pytest.mark.slow
 @pytest.mark.parametrize("name", benchmarks_with(None))
 def test_a_benchmark_prints_figures(name: str, tmp_path: Path) -> None:
     """Each benchmark runs to its end at a tiny size."""
     assert_prints_figures(name, tmp_path)
 
 
-@pytest.mark.slow
 def test_a_peer_gets_the_same_files(capsys: pytest.CaptureFixture[str]) -> None:
     """Each row has our verdict, the peer's exit code, and what the peer said of the file."""
     peer = shlex.join(["sh", "-c", 'grep -c :invoke "$0"; exit 7', "{}"])

@@ -15,8 +15,6 @@ import pytest
 
 from tests.source import KERNEL, ROOT, module_name, parsed, product_files
 
-pytestmark = pytest.mark.slow
-
 MAY_NAME_ADDONS = ("kingslayer.addons", "kingslayer.border", "kingslayer.team")
 COMMAND = ("-c", "from kingslayer.harness.cli.main import main; main()")
 SESSION = (

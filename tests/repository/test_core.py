@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import functools
 
-import pytest
-
 from tests.source import ROOT, imports, module_name, product_files
-
-pytestmark = pytest.mark.slow
 
 LINES_MAX = 17_000
 RUN = "kingslayer.harness.run"

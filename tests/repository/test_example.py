@@ -11,11 +11,12 @@ import pytest
 
 from kingslayer import Cause
 from kingslayer.history.leaders import statuses
+from tests import inner
 from tests.chance import CAUSES, Unlucky
 from tests.support.real.inner_pytest import passed
 from tests.support.real.judged import latest
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 LINES_MAX = 100
@@ -38,7 +39,7 @@ def test_example(tmp_path: Path) -> None:
 def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None:
     """`kingslayer try` proves that the clients of the example and of a shipped system send nothing twice."""
     command = [str(Path(sys.executable).with_name("kingslayer")), "try", *system.split(), "--backend=netns"]
-    done = subprocess.run(command, cwd=EXAMPLES, capture_output=True, text=True, timeout=100, check=False)
+    done = inner.run(command, cwd=EXAMPLES, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     if sorted(set(re.findall(r"(\w+) sends each request once", done.stdout))) != proofs:
         raise Unlucky(f"a proof was inconclusive, as on a busy machine:\n{done.stdout}", Cause.FAULT_MISSED)
@@ -49,7 +50,7 @@ def test_correct_clients_make_no_mistake(system: str, proofs: list[str]) -> None
 @pytest.mark.soak
 def test_a_new_system_runs_at_once(chosen: str, tmp_path: Path) -> None:
     """The tests that `kingslayer new system` writes pass unchanged."""
-    subprocess.run([Path(sys.executable).with_name("kingslayer"), "new", "system", "my-db"], cwd=tmp_path, check=True)
+    inner.run([Path(sys.executable).with_name("kingslayer"), "new", "system", "my-db"], cwd=tmp_path, check=True)
     assert passed(tmp_path / "my-db", tmp_path, "--cluster=3", "-k", chosen)
 
 

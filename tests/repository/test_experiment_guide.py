@@ -6,25 +6,25 @@ import shutil
 
 import pytest
 
+from tests import inner
 from tests.repository.test_docs import blocks
 from tests.source import ROOT
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize(("guide", "count"), [("experiment", 4), ("operate", 2)])
 def test_the_tests_of_the_guide_pass_on_the_simulated_coordinator(pytester, guide, count):
     pytester.makepyfile(test_guide="\n\n".join(blocks(ROOT / f"docs/guides/{guide}.md", "python")))
     options = ("--cluster=3", "--cluster-system=coordinator", "--cluster-backend=simulated", "--cluster-seed=1")
-    outcomes = pytester.runpytest_subprocess(*options).parseoutcomes()
+    outcomes = inner.run_pytest(pytester, *options).parseoutcomes()
     assert outcomes.keys() == {"passed"}
     assert outcomes["passed"] >= count
 
 
 def test_hypothesis_finds_the_deliberate_bug_and_shrinks_it(pytester):
     shutil.copy(ROOT / "examples/experiments/test_state_machine.py", pytester.path)
-    result = pytester.runpytest_subprocess()
+    result = inner.run_pytest(pytester)
     result.assert_outcomes(failed=1)
 
     steps = [line for line in result.outlines if line.startswith("E") and " state." in line and "teardown" not in line]

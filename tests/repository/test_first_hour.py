@@ -19,8 +19,6 @@ from tests.repository.test_samples import shows
 from tests.source import ROOT
 from tests.type_check import assert_typed
 
-pytestmark = pytest.mark.slow
-
 
 def test_the_tutorial_word_by_word(tmp_path: Path) -> None:
     """Each command of the numbered steps prints the lines that the page shows after it; "…" stands for any text."""

@@ -11,8 +11,6 @@ import pytest
 
 from tests.source import FOLDERS, ROOT, imports, module_name, product_files, python_files
 
-pytestmark = pytest.mark.slow
-
 PARTS = {"checkers", "clusters", "nemesis", "reports"}
 MAY_IMPORT = {
     "kernel": set[str](),

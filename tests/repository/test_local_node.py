@@ -9,10 +9,6 @@ import sys
 from pathlib import Path
 from typing import Final
 
-import pytest
-
-pytestmark = pytest.mark.slow
-
 TESTS: Final = """
 import asyncio, pathlib, sys
 from tests.support.local.local_node import LocalNode

@@ -17,8 +17,6 @@ from kingslayer import Cause
 from tests.chance import Unlucky, bad_luck
 from tests.support.real.inner_pytest import passed, run_pytest
 
-pytestmark = pytest.mark.slow
-
 WITH_A_RUN = """
 import pytest
 @pytest.mark.parametrize("passes", [True, False])

@@ -7,8 +7,6 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from tests.source import parsed, product_files
 
 PLANNING = ("harness/cluster/planning/", "harness/cluster/configure.py")
@@ -31,14 +29,12 @@ def expressions(kinds: tuple[type[ast.expr], ...], but: tuple[str, ...]) -> Iter
             yield from ((path, ast.unparse(node)) for node in ast.walk(parsed(path)) if isinstance(node, kinds))
 
 
-@pytest.mark.slow
 def test_only_the_planner_asks_what_was_asked() -> None:
     """Nothing else asks whether the user chose a value, which scenario this is, or whether it is a replay."""
     names = expressions((ast.Name, ast.Attribute), but=(*PLANNING, *WITHOUT_PLAN))
     assert [f"{path}: {text}" for path, text in names if QUESTION.search(text)] == []
 
 
-@pytest.mark.slow
 def test_nothing_behind_the_planner_copies_a_configuration() -> None:
     """What a run measures is a second value."""
     calls = expressions((ast.Call,), but=(*PLANNING, *BEFORE_PLANNING))

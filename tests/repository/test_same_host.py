@@ -23,7 +23,6 @@ WITHOUT_DISKS = ["sh", "-c", 'mount -t tmpfs tmpfs /sys/block && exec "$@"', "sh
 """Other tests make loop devices meanwhile. They also kill runs, so this host gets a cache of its own."""
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.real,
     pytest.mark.netns,
     pytest.mark.skipif(os.getuid() != 0, reason="makes a host of its own, which takes root"),

@@ -21,8 +21,6 @@ from tests.repository.test_docs import PAGES, blocks, samples
 from tests.source import ROOT
 from tests.support.real import web_containers
 
-pytestmark = pytest.mark.slow
-
 GETTING_STARTED = ROOT / "docs/start/getting-started.md"
 """tests/repository/test_wheel.py plays its samples, with the installed wheel."""
 IN_REAL_TIME = {

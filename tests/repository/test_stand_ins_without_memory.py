@@ -8,7 +8,7 @@ import pytest
 from tests.source import ROOT
 from tests.support.real.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 async def is_answered(ip):

@@ -16,8 +16,6 @@ from tests.repository.pinned_phrases import pinned
 from tests.series import EVERY_NTH
 from tests.source import ROOT, module_name, parsed, product_files, python_files
 
-pytestmark = pytest.mark.slow
-
 FUNCTION = (ast.FunctionDef, ast.AsyncFunctionDef)
 CHECKER_SECTIONS = ("Detects", "Cannot detect", "Cost", "Why it is sound")
 MACHINE_PATH = re.compile(r"(^|[\s\"'`(=:])/(work|farm|root|home)/")

@@ -5,7 +5,7 @@ import pytest
 from tests.support.real.ordinary_user import WITHOUT_ROOT
 from tests.support.real.user_projects import PROJECTS
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 
 
 @pytest.mark.parametrize("name", ["no fsync beside traces", "renewal by owner", "bug in settings"])

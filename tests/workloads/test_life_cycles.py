@@ -18,8 +18,6 @@ from tests.harness.evidence_systems import now_s
 from tests.harness.plain_services import FORMS
 from tests.workloads.test_plain_services import config as of_form
 
-pytestmark = pytest.mark.slow
-
 
 class OldTimerFrees(locks.Service):
     """The timer of the lock delay frees whoever has the lock by then."""
@@ -265,7 +263,7 @@ def test_a_mistake_is_found_without_faults(tmp_path, service, plain, kind):
     assert kind in {anomaly.kind for anomaly in summary.anomalies}, summary.reasons
 
 
-@pytest.mark.parametrize("cycles", [pytest.param("all", marks=pytest.mark.slow), "no"])
+@pytest.mark.parametrize("cycles", ["all", "no"])
 @pytest.mark.parametrize("service", [LongLockDelay, SlowReaper])
 def test_a_slow_service_is_valid(tmp_path, service, cycles):
     """A slow service need not declare its pace."""
@@ -303,10 +301,8 @@ def test_a_promise_without_its_key_accuses_nobody(tmp_path, service):
     assert testbeds.run(config(service, plain="yes"), tmp_path, has_report=False).summary.verdict == "valid"
 
 
-@pytest.mark.parametrize("faults", [(), pytest.param(("kill", "pause", "partition"), marks=pytest.mark.slow)])
-@pytest.mark.parametrize(
-    "form", [pytest.param(name, marks=[pytest.mark.slow] * ("long" in name)) for name in FORMS if "queue" not in name]
-)
+@pytest.mark.parametrize("faults", [(), ("kill", "pause", "partition")])
+@pytest.mark.parametrize("form", [name for name in FORMS if "queue" not in name])
 def test_a_correct_form_plays_every_cycle(tmp_path, form, faults):
     """Without faults, a missing one would make the run unknown."""
     usual = of_form(form, nemesis=faults)
@@ -354,7 +350,6 @@ def test_try_waits_for_a_new_task():
     assert not any(calls.mistakes.values())
 
 
-@pytest.mark.slow
 def test_the_yardstick_fails_a_mutant_and_passes_its_original():
     """Its halves have no mutant in common."""
     assert len({*half("tuning"), *half("held-out")}) == len(everything()) - 2 >= 150

@@ -18,8 +18,6 @@ from kingslayer.promises.standing import PromiseRun, PromiseState, standings
 from tests.harness.evidence_systems import now_s
 from tests.harness.plain_services import FORMS, Plain
 
-pytestmark = pytest.mark.slow
-
 WORKLOADS = {"tasks": "task-claim", "leases": "lease"}
 SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 11))]
 

@@ -1,12 +1,11 @@
 """The servers of Get started, each with one changed line, in the life cycles on a real node."""
 
-import subprocess
-
 import pytest
 
+from tests import inner
 from tests.support.real.judged import COMMAND, judged
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 PUT_BACK = "UPDATE tasks SET token = NULL, expiry = 0"
 COMPLETE = '    """Remove a task."""\n'
@@ -14,7 +13,7 @@ IDEMPOTENT = '    if not database.execute("SELECT 1 FROM tasks WHERE id = ?", [i
 
 
 def summary_of(folder, kind, *changes, verdict):
-    subprocess.run([COMMAND, "new", "system", "plain", "--kind", kind], cwd=folder, check=True, capture_output=True)
+    inner.run([COMMAND, "new", "system", "plain", "--kind", kind], cwd=folder, check=True, capture_output=True)
     server = folder / "plain/plain_server.py"
     for old, new in changes:
         assert old in server.read_text()

@@ -24,7 +24,7 @@ from tests.support.real.waiting import until_now
 from tests.support.real.web_containers import PORT, docker, web_container, web_containers
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 soak = pytest.mark.soak
 Three = tuple[str, str, str]
 

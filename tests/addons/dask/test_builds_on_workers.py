@@ -25,7 +25,7 @@ from tests.harness.session.test_nothing_lost import LOCKS
 from tests.support.real.waiting import until_now
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 MEMORY = RunConfig(system="memory", time_limit_s=2.0, rate=50.0)
 BROKEN = """

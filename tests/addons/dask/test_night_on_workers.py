@@ -13,7 +13,7 @@ from kingslayer.harness.session.pool.children import COMMAND
 from tests.addons.dask.dask_fleet import Fleet, fleet, local_scheduler
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 NIGHT = """[[runs]]
 systems = ["coordinator"]

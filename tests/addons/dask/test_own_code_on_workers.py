@@ -11,7 +11,7 @@ from tests.addons.dask.dask_fleet import local_scheduler
 from tests.source import ROOT
 from tests.support.simulated import own_system
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 DRAWS = """
 from kingslayer import Call, Verdict
@@ -63,7 +63,6 @@ time_limit = 2
 """
 
 
-@pytest.mark.slow
 def test_the_code_is_sent_with_its_neighbours(tmp_path):
     """The first build of `memory` has no files, so the class needs a build of its own."""
     project = shutil.copytree(ROOT / "examples/own", tmp_path / "project", ignore=shutil.ignore_patterns("store"))

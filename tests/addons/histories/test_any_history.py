@@ -14,8 +14,6 @@ from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.history.op import OF_CLIENTS
 from tests.seeds import examples
 
-pytestmark = pytest.mark.slow
-
 PIECES = [*'[]{}",;:#\\\n\t ', "nil", "null", "-1", "1e999", "9" * 20, "0.5", ":value", '"f"', "type", "\u00e9", "\0"]
 TRICKS = ["start partition", "x} {:process 7, :type :invoke, :f :read} ;", "", "1", "a/b", ":a", '"', "#1N", "'a", "\n"]
 TEXTS = st.sampled_from(TRICKS) | st.text(st.characters(codec="utf-8"), max_size=3)

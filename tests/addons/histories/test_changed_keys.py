@@ -7,8 +7,6 @@ import pytest
 
 from tests.support.real.judged import COMMAND
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("answers", [("true", "false"), (True, False), (1, 0)])
 def test_answers_are_never_discarded_as_keys(tmp_path, answers):

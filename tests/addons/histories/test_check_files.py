@@ -12,8 +12,6 @@ import pytest
 
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 STALE = """{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}
 {:process 0 :type :invoke :f :write :value 2}{:process 0 :type :ok :f :write :value 2}
 {:process 1 :type :invoke :f :read}{:process 1 :type :ok :f :read :value 1}"""

@@ -16,8 +16,6 @@ from kingslayer.formats.edn_atoms import Char, EdnError, Keyword, Symbol
 from kingslayer.formats.edn_writer import write
 from kingslayer.options.limits import DEPTH_MAX
 
-pytestmark = pytest.mark.slow
-
 K = Keyword
 
 READ = {

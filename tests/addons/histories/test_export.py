@@ -24,8 +24,6 @@ from kingslayer.formats.values import to_json
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 
-pytestmark = pytest.mark.slow
-
 
 def test_what_json_lacks_becomes_text_that_nothing_else_becomes() -> None:
     """A keyword, a symbol and strings that look like them are different values."""

@@ -15,8 +15,6 @@ from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.addons.histories.names import Renames
 from kingslayer.api.errors import HistoryError, UsageError
 
-pytestmark = pytest.mark.slow
-
 FOLDER = Path(__file__).with_name("imports") / "files"
 CASES = json.loads((FOLDER / "expected.json").read_text())
 """The right answers are model-labelled."""

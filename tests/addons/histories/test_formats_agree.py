@@ -9,8 +9,6 @@ from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from tests.addons.histories.saved_records import FORMS, as_events, checked
 
-pytestmark = pytest.mark.slow
-
 KEYS = [["a"], ["2.1", "2.10"], [1, 10], ["1e3", "1000.0", "01"], ["true", "TRUE", "none"], ["a,b", "\u00e9"]]
 VALUES = [[1, 2, 3], ["x", "y z", "x,y"], [0.5, 1.25, -3], [True, "yes", 0], [[1, 2, 3], [], [1]]]
 EXTRAS = [{}, {"latency_ms": 7}, {"host": "h1", "comment": "fine"}]

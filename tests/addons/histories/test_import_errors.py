@@ -15,8 +15,6 @@ from kingslayer.addons.histories.detect import FORMATS, load
 from kingslayer.api.errors import HistoryError
 from kingslayer.history.history import HistoryWarning
 
-pytestmark = pytest.mark.slow
-
 OK = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}\n"
 LOG = "INFO  jepsen.util - 0\t:invoke\t:write\t1\nINFO  jepsen.util - 0\t:ok\t:write\t1\n"
 KV = """{:process 0, :type :invoke, :f :put, :key "k", :value "a"}

@@ -12,8 +12,6 @@ from kingslayer.addons.histories.reading import Imported
 from kingslayer.api.errors import UsageError
 from kingslayer.history.op import Op
 
-pytestmark = pytest.mark.slow
-
 
 def silent(text: str) -> None:
     """Fail on a warning."""

@@ -15,8 +15,6 @@ from kingslayer.text import text_files
 from tests.addons.histories.saved_records import FORMS, as_events, as_lines, in_turn
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 LOGS = Path(__file__).with_name("logs")
 TWO = "two leaders in one term"
 

@@ -8,8 +8,6 @@ from kingslayer.api.errors import HistoryError
 from kingslayer.checkers import MODEL_NAMES
 from tests.addons.histories.saved_records import as_lines, checked, in_turn
 
-pytestmark = pytest.mark.slow
-
 FINAL = ", :final? true"
 
 

@@ -19,8 +19,6 @@ from kingslayer.formats.edn_writer import write
 from kingslayer.history.verdict import Summary
 from tests import kernel_forms
 
-pytestmark = pytest.mark.slow
-
 
 def checked(folder: Path, text: str, model: str = "cas-register", choices: FormatChoices = NO_CHOICES) -> Summary:
     """Check a text as a file."""

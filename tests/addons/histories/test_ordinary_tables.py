@@ -5,8 +5,6 @@ import pytest
 from kingslayer.api.errors import HistoryError, UsageError
 from tests.addons.histories.saved_records import FORMS, as_events, as_lines, as_table, checked, in_turn
 
-pytestmark = pytest.mark.slow
-
 
 def twins(**more):
     """Return a valid history and one with a stale read."""

@@ -13,8 +13,6 @@ from kingslayer.addons.histories.detect import NO_CHOICES, FormatChoices
 from kingslayer.api.errors import HistoryError
 from tests.addons.histories.test_meaning_of_records import checked, event
 
-pytestmark = pytest.mark.slow
-
 
 def op(process: int, f: str, asked: Any = "nil", told: Any = None, **more: int) -> str:
     """Write an operation that succeeded."""

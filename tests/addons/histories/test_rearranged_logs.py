@@ -10,8 +10,6 @@ import pytest
 from kingslayer.addons.histories import table, text_logs
 from tests.addons.histories.saved_records import as_lines
 
-pytestmark = pytest.mark.slow
-
 SEEDS = range(16)
 OF_HOLDS = r"--ttl 1h --tolerance 0 --pattern '(?P<time>2031\S+) (?P<process>\S+) (?P<f>\w+) (?P<key>\S+)'"
 

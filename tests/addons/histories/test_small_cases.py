@@ -13,8 +13,6 @@ from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.addons.histories.names import Renames
 from kingslayer.api.errors import HistoryError
 
-pytestmark = pytest.mark.slow
-
 FOLDER = Path(__file__).with_name("cases")
 CASES = json.loads((FOLDER / "expected.json").read_text())
 

@@ -5,8 +5,6 @@ import pytest
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats.times import read_time
 
-pytestmark = pytest.mark.slow
-
 ARGS = r"election --ttl 15s --tolerance 1s --pattern '^(?P<time>.*) (?P<f>acquired)'"
 
 

@@ -14,8 +14,6 @@ from kingslayer.addons.histories.detect import FormatChoices
 from kingslayer.reports.data import build
 from kingslayer.reports.text import explain
 
-pytestmark = pytest.mark.slow
-
 
 def events(text: str, step_ns: int = 0) -> str:
     """Return JSON lines of `process operation argument -> answer`, one operation after the other."""

@@ -7,8 +7,6 @@ import pytest
 from kingslayer.api.errors import HistoryError, UsageError
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TWO = "two leaders in one term"
 AT_ONCE = "two leaders at once"
 TWICE = "job ran twice"

@@ -4,7 +4,6 @@ Each run has a new seed. `make soak TESTS=tests/addons/libraries/test_broken_lib
 """
 
 import socket
-import subprocess
 import sys
 from functools import partial
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer import ContractError, Inconclusive, Server, Workers
+from tests import inner
 from tests.addons.libraries import job_queue
 from tests.addons.libraries.file_libraries import AsyncSweeping, Beating, Sweeping
 from tests.addons.libraries.served_locks import SERVER, TIMEOUT_S, Lock
@@ -161,6 +161,6 @@ def test_shrink_works_in_the_folder_in_which_the_test_ran():
     for name in ("tests", "out"):
         Path(name).mkdir()
     Path("tests/test_open.py").write_text(OPEN_LOCK)
-    assert subprocess.run([sys.executable, "-m", "pytest", "../tests/test_open.py"], cwd="out").returncode == 1
+    assert inner.run([sys.executable, "-m", "pytest", "../tests/test_open.py"], cwd="out").returncode == 1
     shrink = [Path(sys.executable).with_name("kingslayer"), "shrink", "store/latest", "--minutes", "0.3"]
-    assert subprocess.run(shrink, cwd="out").returncode == 0
+    assert inner.run(shrink, cwd="out").returncode == 0

@@ -17,8 +17,6 @@ from kingslayer.history.op import OPEN_TIMED_OUT, TIMED_OUT
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history
 from tests.seeds import examples
 
-pytestmark = pytest.mark.slow
-
 
 def did(process: int, f: str, begin: float, end: float, kind: str = "ok") -> Did:
     """Return an operation on the task t, the lock or the leadership."""

@@ -8,8 +8,6 @@ from kingslayer import AnomalyFound, Workers
 from kingslayer.nemesis.sites import AFTER_HANDOVER, BEFORE_HANDOVER
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 class Gate:
     """A lock that belongs to a task. It mishandles a cancellation at the place `bug`."""

@@ -20,8 +20,6 @@ from tests.addons.libraries import job_queue
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 PROGRAM = [sys.executable, job_queue.__file__]
 
 

@@ -14,7 +14,7 @@ from tests.addons.libraries import built_in_recipes as built_in
 from tests.addons.libraries.recipes import Counter, FailingCounter, RacyCounter, counter
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 MAIN = "from kingslayer.harness.cli.main import main; main()"
 

@@ -14,7 +14,7 @@ from kingslayer.addons.libraries.shared.variation import VARIATION
 from kingslayer.harness.run.store import RunFolder
 from tests.support.real.backends import MOSTLY_NETNS
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 SCRIPT = """
 import random, sys

@@ -12,7 +12,7 @@ from kingslayer.addons.libraries.shared.served import server_faults, serving
 from kingslayer.nemesis import family
 from tests.support.real.web_containers import PORT, docker, ensure_image, web_container
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 
 
 async def answer(address):

@@ -31,12 +31,11 @@ from kingslayer.harness.bugs.shrink.trials import PoolTrials, TimeBudget
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.pool.place import ExecutorConfig
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.addons.libraries.served_locks import COMMAND, SERVER, TIMEOUT_S, Lock
 from tests.regression_cases import written
 from tests.source import ROOT
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 FAMILIES = {"silence", "reset", "lose-request", "lose-answer", "delay-answer", "cut", "pause-server", "kill-server"}
 SCRIPT = """
@@ -99,7 +98,7 @@ def test_a_found_anomaly_becomes_a_test():
         ((_, tally),) = trials.run([small])
     assert tally.runs == (1, 1)
     case = written(small.config, small.schedule(), bug=failure.bug)
-    done = subprocess.run([sys.executable, "-m", "pytest", case.name], cwd=case.parent, capture_output=True, text=True)
+    done = inner.run([sys.executable, "-m", "pytest", case.name], cwd=case.parent, capture_output=True, text=True)
     assert gives(done.stdout, "INVALID", "double grant"), done.stdout
     (step,) = RunFolder(case.parent / "store/latest").record().schedule.steps
     assert (step.params, step.episode) == (small.steps[0].params, 1)
@@ -123,7 +122,7 @@ def test_a_test_beside_the_current_folder_is_repeated(monkeypatch):
         "    print(config_of('library', 'Lock', 'lock', dict(count=2, faults=(), patience=1, seed=1), 1).replay)\n"
     )
     monkeypatch.chdir("out")
-    said = subprocess.run([sys.executable, "-m", "pytest", "-qs", "../tests"], capture_output=True, text=True).stdout
+    said = inner.run([sys.executable, "-m", "pytest", "-qs", "../tests"], capture_output=True, text=True).stdout
     replay = said.splitlines()[0]
     assert replay == "KINGSLAYER_SEED=1 pytest ../tests/test_it.py::test_it"
     assert python_arguments(RunConfig(system="Lock", replay=replay))[-1] == "./../tests/test_it.py::test_it"

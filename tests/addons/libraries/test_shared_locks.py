@@ -2,7 +2,6 @@
 
 import math
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -12,8 +11,6 @@ from kingslayer.addons.libraries.checkers.shared import READ, WRITE, AtMostHolde
 from tests.addons.libraries.test_function_checkers import REFUSALS, did, gone, kinds
 from tests.checkers.histories import fault, history, outage
 from tests.seeds import examples
-
-pytestmark = pytest.mark.slow
 
 
 def hold(process, begin, end, mode=None):

@@ -12,8 +12,6 @@ from kingslayer import AnomalyFound, ContractError, JobQueue, UsageError, Worker
 from kingslayer.addons.histories.check import check
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 InVirtualTime = partial(Workers, virtual_time=True, count=4, time_limit=2, patience=2, seed=1)
 
 

@@ -18,11 +18,10 @@ from kingslayer.addons.libraries.job_checkers.runs import RUN, SUBMIT
 from kingslayer.addons.libraries.shared.kind import python_arguments
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
+from tests import inner
 from tests.addons.libraries.served_locks import COMMAND
 from tests.source import ROOT
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 ELECTOR = "exec 9>lock; flock 9; echo leading; sleep 1000"
 LOCK = """
@@ -142,7 +141,7 @@ def test_a_lock_that_everybody_gets_is_found_by_the_command():
     """Its exit code says so, and `shrink` can start it again from its replay line."""
     file = describe("lock", f"while read -r request; do {OK}; done")
     command = [Path(sys.executable).with_name("kingslayer"), "run", file, "--seed", "7", "--nodes", "3", "--json"]
-    done = subprocess.run(command, capture_output=True)
+    done = inner.run(command, capture_output=True)
     assert (done.returncode, json.loads(done.stdout)["anomalies"][0]["kind"]) == (1, "double grant")
     config = RunFolder(Path("store/latest")).record().config
     assert (config.name(), config.concurrency) == ("mine--lock", 3)
@@ -159,7 +158,7 @@ def test_a_semaphore_has_as_many_holders_as_permits(slots, verdict):
 def test_pytest_runs_the_description():
     """The description is the only test, and the failure has no traceback."""
     describe("lock", f"while read -r request; do {OK}; done")
-    done = subprocess.run([sys.executable, "-m", "pytest", "--cluster=2"], cwd="mine", capture_output=True, text=True)
+    done = inner.run([sys.executable, "-m", "pytest", "--cluster=2"], cwd="mine", capture_output=True, text=True)
     assert done.returncode == 1
     assert gives(done.stdout, "kingslayer.toml::lock", "double grant", "1 failed")
     assert ".py:" not in done.stdout

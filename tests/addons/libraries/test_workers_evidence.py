@@ -14,8 +14,6 @@ from kingslayer.harness.run.observer import Progress
 from kingslayer.harness.run.store import RunFolder
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 InVirtualTime = partial(Workers, virtual_time=True, count=3, seed=1)
 
 

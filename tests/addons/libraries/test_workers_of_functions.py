@@ -23,8 +23,6 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.stored_runs import report
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 InVirtualTime = partial(Workers, virtual_time=True)
 
 

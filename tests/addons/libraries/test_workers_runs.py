@@ -21,8 +21,6 @@ from kingslayer.harness.run.store import RunFolder
 from tests.addons.libraries.file_libraries import Elector, Guarded, Lease, Queue, RecordLock
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TIMEOUT_S = 0.4
 InProcesses = partial(Workers, count=3, processes=True, seed=1)
 InVirtualTime = partial(Workers, virtual_time=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 
@@ -18,13 +17,13 @@ from kingslayer.formats import edn
 from kingslayer.formats.edn_atoms import Keyword
 from kingslayer.harness.run.observer import Quiet
 from kingslayer.harness.run.store import RunFolder
-from kingslayer.harness.session.pool.children import COMMAND
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 
 def program(name: str) -> tuple[str, ...]:
@@ -126,8 +125,19 @@ def test_scripts_for_maelstrom_find_their_results(tmp_path: Path) -> None:
     """The command has Jepsen's flags, and ends with Maelstrom's line. A valid run has a diagram."""
     (tmp_path / "nodes").write_text("a\nb\n")
     flags = "-w kafka --nodes-file nodes --no-ssh --username me --max-writes-per-key 10000000 --time-limit 2 --rate 50"
-    argv = [*COMMAND, "maelstrom", "test", *flags.split(), "--recovery-time", "1.5", "--bin", NODE[0], "--", *NODE[1:]]
-    done = subprocess.run([*argv, "kafka"], cwd=tmp_path, capture_output=True, text=True)
+    argv = [
+        *inner.COMMAND,
+        "maelstrom",
+        "test",
+        *flags.split(),
+        "--recovery-time",
+        "1.5",
+        "--bin",
+        NODE[0],
+        "--",
+        *NODE[1:],
+    ]
+    done = inner.run([*argv, "kafka"], cwd=tmp_path, capture_output=True, text=True)
     assert done.stdout.splitlines()[-1].startswith("Everything looks good!"), done.stdout + done.stderr
     assert "message types" in done.stdout
     results = edn.read((tmp_path / "store/kafka/latest/results.edn").read_text())

@@ -30,8 +30,6 @@ from tests.checkers.histories import Did, history
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 NODE = (sys.executable, "-S", str(ROOT / "examples/maelstrom_node.py"))
 
 

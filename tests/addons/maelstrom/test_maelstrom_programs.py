@@ -13,10 +13,11 @@ from kingslayer import AnomalyFound
 from kingslayer.addons.maelstrom.fixture import Maelstrom
 from kingslayer.addons.maelstrom.workloads import WORKLOADS
 from kingslayer.harness.session.pool.children import COMMAND
+from tests import inner
 from tests.addons.maelstrom.test_maelstrom_parts import NODE
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 
 @pytest.mark.parametrize("workload", WORKLOADS)
@@ -33,7 +34,7 @@ def test_the_fixture_needs_no_option(tmp_path: Path) -> None:
     """A plain `pytest` runs a test with the fixture."""
     call = f"maelstrom(*{NODE}, 'echo', workload='echo', nodes=1, rate=30, time_limit=2)"
     (tmp_path / "test_it.py").write_text(f"def test_it(maelstrom): assert {call}.statistics.ok_fraction == 1")
-    done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
     assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
 
 

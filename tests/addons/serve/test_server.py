@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -15,10 +14,9 @@ import pytest
 from kingslayer.addons.serve.index import Index
 from kingslayer.harness.run.store import VERDICT
 from kingslayer.history.verdict import Summary
+from tests import inner
 from tests.reports import stage
 from tests.reports.stage import Server
-
-pytestmark = pytest.mark.slow
 
 
 class Answer(NamedTuple):
@@ -87,7 +85,7 @@ def test_lists_are_filtered_and_paged(server: Server) -> None:
 def test_wrong_arguments_are_explained(server: Server, tmp_path: Path) -> None:
     """A missing store and a port that is taken end with a hint and exit code 2."""
     for words in (["missing"], [".", "--port", server.url.rpartition(":")[2]]):
-        done = subprocess.run([stage.COMMAND, "serve", *words], cwd=tmp_path, capture_output=True, text=True)
+        done = inner.run([stage.COMMAND, "serve", *words], cwd=tmp_path, capture_output=True, text=True)
         assert (done.returncode, "hint:" in done.stderr) == (2, True)
 
 

@@ -41,7 +41,7 @@ from tests.support.real.waiting import until, until_now
 from tests.support.real.web_containers import IMAGE, ensure_image
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 
 NAMES = ["lab1", "lab2", "lab3", "lab4", "lab5"]
 TESTS = """

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kingslayer.addons.team.leases.belief import DRIFT, MARGIN_S, Belief
-
-pytestmark = pytest.mark.slow
 
 TTLS = st.floats(0.5, 1000)
 STEPS = st.lists(st.tuples(*[st.floats(0, 500)] * 3), min_size=1, max_size=10)

@@ -6,8 +6,6 @@ import pytest
 
 from kingslayer.team import connect_sync
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("through", [lambda work: work, enumerate, lambda work: islice(work, 5)])
 def test_a_wrapped_loop_ends_its_task(through):

@@ -33,8 +33,6 @@ from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import HarnessError
 from tests.addons.team.in_memory import Link, agent, play
 
-pytestmark = pytest.mark.slow
-
 BROKEN = "two agents do the same work"
 ATTEND = AgentCandidate._attend
 ROUNDS = 15

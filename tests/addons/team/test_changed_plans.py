@@ -15,8 +15,6 @@ from tests.addons.team.in_memory import agent, linked, play
 from tests.addons.team.test_task_order import done_by
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 async def planned(facets, **after):
     """Return an agent that has added tasks with one try each. A task's id is also its text."""

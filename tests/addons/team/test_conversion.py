@@ -15,8 +15,6 @@ from kingslayer.addons.team.tasks.card_index import count_key
 from kingslayer.api.facets import Task
 from tests.addons.team.in_memory import agent, play
 
-pytestmark = pytest.mark.slow
-
 MOVED = {"state": "cancelled", "text": "an agent of kingslayer 0.2 has taken it over; upgrade to see it"}
 CONVERTED = [
     ("done", "completed", 7),

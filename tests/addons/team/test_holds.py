@@ -20,8 +20,6 @@ from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import Link, agent, play
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 NAMES = ["".join(letters) for length in range(1, 6) for letters in itertools.product("ab", repeat=length)]
 """Two patterns of at most three characters have one of these names in common if they have any."""
 

@@ -18,8 +18,6 @@ from kingslayer.addons.team.team import Team
 from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import Link, agent, linked, play
 
-pytestmark = pytest.mark.slow
-
 
 def test_agents_lead_one_after_the_other() -> None:
     """A leader that ends its work is followed at once, at a greater epoch. The status tells who leads."""

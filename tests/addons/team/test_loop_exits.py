@@ -5,10 +5,6 @@ import runpy
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
-import pytest
-
-pytestmark = pytest.mark.slow
-
 EXITS = runpy.run_path(str(Path(__file__).parents[3] / "src/kingslayer/addons/team/tasks/loop_exits.py"))
 IN_ORDER = [
     "break",

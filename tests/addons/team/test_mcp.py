@@ -15,8 +15,6 @@ from kingslayer.team import HeldError
 from tests.addons.team.in_memory import agent, linked, play
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TOKENS_MAX = 25_000
 
 

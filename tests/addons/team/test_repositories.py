@@ -17,8 +17,6 @@ from kingslayer.addons.team.service import places
 from kingslayer.team import HeldError
 from tests.addons.team.in_memory import agent, play
 
-pytestmark = pytest.mark.slow
-
 
 def sh(script):
     """Run a script in the present folder."""

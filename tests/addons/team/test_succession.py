@@ -15,8 +15,6 @@ from kingslayer.team import HeldError, LeaseLostError, SteppedDownError
 from tests.addons.team.in_memory import agent, linked, play
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 async def end_lease(facets, key):
     """End a lease behind its holder's back, as etcd does after a pause of its leader."""

@@ -17,8 +17,6 @@ from kingslayer.api.errors import UsageError
 from kingslayer.team import NotFreeError
 from tests.addons.team.in_memory import agent, linked, play
 
-pytestmark = pytest.mark.slow
-
 
 async def done_by(team, can=()):
     """Do all tasks, and return their payloads."""

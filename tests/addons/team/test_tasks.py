@@ -23,8 +23,6 @@ from kingslayer.api.errors import Indefinite, UsageError
 from kingslayer.team import UnreachableError
 from tests.addons.team.in_memory import agent, linked, play
 
-pytestmark = pytest.mark.slow
-
 
 async def states(team: Team) -> list[str]:
     """Return the state of each task."""

@@ -21,8 +21,6 @@ from tests.source import ROOT
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 def says(shell: Shell, name: str, text: str) -> bool:
     """Say whether a file has a text."""

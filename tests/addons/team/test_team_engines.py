@@ -16,8 +16,6 @@ from kingslayer.clusters.systems.etcd.system import Etcd
 from kingslayer.team import connect
 from tests.support.local.local_node import booted
 
-pytestmark = pytest.mark.slow
-
 SERVICES: dict[str, tuple[Callable[[], System], str]] = {
     "coordinator": (Coordinator, f"coordinator://{SECRET}@{{}}:7400"),
     "etcd": (Etcd, "etcd://{}:2379"),

@@ -24,8 +24,6 @@ from tests.source import ROOT
 from tests.support.local.local_node import booted
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory):

@@ -30,8 +30,6 @@ from kingslayer.team import UnreachableError, connect
 from tests.addons.team.shell import reached
 from tests.support.local.local_node import LocalNode
 
-pytestmark = pytest.mark.slow
-
 
 def certificate(folder, name, signer=None, ip=""):
     """Write NAME.pem and NAME.key, and return the name and the key. Without a signer, it is an authority."""

@@ -20,8 +20,6 @@ from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import agent, play
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("pattern", "path", "expected"),

@@ -26,7 +26,7 @@ from tests.addons.team.shell import PATIENCE_S, Shell
 from tests.support.local.local_node import booted
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 SERVICES: dict[str, tuple[Any, str]] = {
     "coordinator": (Coordinator, f"coordinator://{SECRET}@{{}}:7400"),

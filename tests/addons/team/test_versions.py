@@ -9,8 +9,6 @@ from kingslayer.addons.team.storage.versions import NewerRecordError, Unreadable
 from kingslayer.api.errors import UsageError
 from tests.addons.team.in_memory import agent, play
 
-pytestmark = pytest.mark.slow
-
 
 def test_unknown_members_survive_a_change():
     """What a later release added to an election, and to one of its events, is still there after the next leader."""

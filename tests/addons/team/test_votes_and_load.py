@@ -13,8 +13,6 @@ from kingslayer.api.errors import UsageError
 from kingslayer.team import SteppedDownError
 from tests.addons.team.in_memory import agent, linked, play
 
-pytestmark = pytest.mark.slow
-
 
 @asynccontextmanager
 async def candidates(facets):

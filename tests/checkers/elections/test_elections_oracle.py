@@ -7,14 +7,10 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-import pytest
-
 from kingslayer.checkers.elections.checker import Elections
 from kingslayer.history.history import History
 from tests.checkers.histories import Did
 from tests.checkers.histories import history as events_of
-
-pytestmark = pytest.mark.slow
 
 TTL_NS = 200
 HELD_NS = 198  # clocks may differ by one part in a hundred

@@ -34,8 +34,6 @@ from tests.checkers.object_specs import AppendSpec, CounterSpec, MutexSpec, Queu
 from tests.checkers.random_histories import small_history as register_history
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 _BATCH = 500
 _BATCHES = seed_count(3, gate=1)
 
@@ -112,7 +110,6 @@ def levels(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
         narrow(monkeypatch)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", [*REGISTERS, *OBJECTS])
 @pytest.mark.usefixtures("levels")
 def test_small_histories_get_the_oracles_verdict(name: str, request: pytest.FixtureRequest) -> None:

@@ -22,8 +22,6 @@ from tests.checkers.object_histories import crowded_history
 from tests.checkers.object_specs import QueueSpec
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 def _hard_key(key: str, first_process: int, writes: int = 12, read: int = 3) -> list[dict[str, Any]]:
     """Return overlapping writes, half of which complete while a read is open. They need thousands of configurations.
@@ -137,7 +135,6 @@ print(verdict.status, *verdict.reasons)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not IS_POSIX, reason="the test limits memory with setrlimit, which Windows lacks")
 def test_a_process_without_memory_does_not_decide(tmp_path: Path) -> None:
     """If the system refuses more memory, the verdict is unknown, and no MemoryError escapes."""

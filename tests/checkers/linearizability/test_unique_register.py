@@ -26,8 +26,6 @@ from tests.checkers.intervals import split
 from tests.checkers.plain_search import search
 from tests.checkers.random_histories import small_history
 
-pytestmark = pytest.mark.slow
-
 _EACH = 1_250
 _READINGS = {False: MODELS["cas-register"], True: COMPARING_CAS_REGISTER}
 _NO_LIMIT = SearchBudget(clock=lambda: 0.0, deadline_s=1.0, max_configurations=10**9)
@@ -55,7 +53,6 @@ def _distinct(rng: random.Random, most: int) -> History:
             return history
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("comparing", [False, True])
 @pytest.mark.parametrize("seed", range(3))
 def test_small_histories_get_the_oracles_verdict(seed: int, comparing: bool, form: str) -> None:

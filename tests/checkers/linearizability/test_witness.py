@@ -46,7 +46,6 @@ def _is_evidence(op: Op) -> bool:
     return op.type == "ok" or (op.type == "fail" and op.observed is not msgspec.UNSET)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("at_once", [0, 4096])
 def test_witness_is_a_proof_and_minimal(seed: int, at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:

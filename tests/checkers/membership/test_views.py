@@ -18,8 +18,6 @@ from tests.checkers.histories import NEVER, Did, fault
 from tests.checkers.member_histories import explained, health, history, join, leave, members, small
 from tests.seeds import examples
 
-pytestmark = pytest.mark.slow
-
 NODES = "1:n1 2:n2"
 
 

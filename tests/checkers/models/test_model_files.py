@@ -14,8 +14,6 @@ from kingslayer.api.errors import UsageError
 from kingslayer.checkers import MODEL_NAMES, SYNONYMS
 from tests.source import ROOT
 
-pytestmark = pytest.mark.slow
-
 FOLDER = ROOT / "tests" / "data" / "models"
 EXPECTED = json.loads((FOLDER / "expected.json").read_text())
 

@@ -29,8 +29,6 @@ from tests.checkers.object_specs import AppendSpec, CounterSpec, QueueSpec, SetS
 from tests.checkers.objects.test_kinds import invent_value, lose_write
 from tests.checkers.plain_search import search
 
-pytestmark = pytest.mark.slow
-
 
 def _step_set(elements: frozenset[int], op: object) -> frozenset[int] | None:
     if op.f == "add":  # type: ignore[attr-defined]
@@ -58,7 +56,6 @@ SUBJECTS: dict[str, tuple[Checker, Spec]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", SUBJECTS)
 def test_witness_is_a_proof_and_minimal(name: str) -> None:
     """By the oracle, the witness alone is invalid, and it is valid without any one of its operations."""
@@ -117,7 +114,6 @@ def test_a_value_that_was_written_often_is_proved_stale_by_all_its_writes(wordin
     _hold_smallest(MODELS["register"], history, anomaly)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("last", ["acquire", "release"])
 def test_a_mutex_is_proved_wrong_by_all_that_might_have_come_late(last: str) -> None:
     """The witness has every release before a double grant, or every acquire before a release of a free mutex."""
@@ -169,7 +165,6 @@ def _steps_bag(bag: frozenset[int], op: ModelOp) -> Sequence[frozenset[int]]:
     return [bag - {op.result}] if op.result in bag else []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("each", "kind", "fault"),
     [

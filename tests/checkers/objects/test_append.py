@@ -93,7 +93,6 @@ def test_each_anomaly_and_its_valid_twin(
 
 
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.slow
 def test_random_histories_get_the_oracles_verdict(seed: int) -> None:
     """Small histories get the oracle's verdict, with minimal witnesses."""
     agree(Append(), _SPEC, seed, 1_500)

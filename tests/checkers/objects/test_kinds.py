@@ -11,8 +11,6 @@ from kingslayer.checkers import checker_for
 from tests.checkers import faulty_objects as objects
 from tests.checkers.faulty_objects import FAIL, Fault, Kind, Moment, faulty_history
 
-pytestmark = pytest.mark.slow
-
 _READS = ("read", "get")
 _PUTS = ("write", "add", "append", "enqueue", "push", "put")
 _TAKES = ("dequeue", "pop")

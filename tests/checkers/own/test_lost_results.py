@@ -113,6 +113,5 @@ def test_no_history_is_accused_that_some_results_would_explain(function, results
             assert verdict(function, *filled) == "invalid"
 
 
-@pytest.mark.slow
 def test_many_lost_results_leave_the_rest_of_a_key_unjudged_and_the_run_valid():
     assert verdict(increases, 5, *[None] * 8, *range(30, 150, 20)) == "valid"

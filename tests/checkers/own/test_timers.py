@@ -15,7 +15,7 @@ def hit(at_s, outcome="ok", **arguments):
     return Sent("hit", at_s, outcome, {"ttl_s": 10, **arguments}, lasts_s=0.001)
 
 
-@pytest.mark.parametrize("limit", [20, 100, pytest.param(1000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("limit", [20, 100, 1000])
 def test_a_full_window_is_judged_while_its_hits_expire(limit):
     limiter = Primitive("limiter", {"hit": Operation("key", choices={"ttl_s": [10]})})
 

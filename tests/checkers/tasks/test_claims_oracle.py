@@ -9,8 +9,6 @@ import pytest
 from kingslayer.checkers.tasks.checker import Claims
 from tests.checkers.task_oracle import explained, random_history, tries
 
-pytestmark = pytest.mark.slow
-
 SIZE = 1_500
 
 

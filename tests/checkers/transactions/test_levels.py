@@ -10,8 +10,6 @@ from tests.checkers.transaction_histories import committed
 from tests.checkers.transaction_oracle import CHECKERS, DEFINED, agree, allows, history_of, small_history
 from tests.checkers.transactions.test_transactions import each
 
-pytestmark = pytest.mark.slow
-
 WITHOUT_ORACLE = {
     **dict.fromkeys(("monotonic-view", "monotonic-snapshot-read"), ("read-committed", "snapshot-isolation")),
     "forward-consistent-view": ("consistent-view", "snapshot-isolation"),

@@ -21,8 +21,6 @@ from tests.checkers.transaction_histories import SEARCHED, simulated, try_one
 from tests.checkers.transaction_oracle import Tried, agree, history_of, small_history
 from tests.checkers.transactions.test_transactions import each
 
-pytestmark = pytest.mark.slow
-
 HALF: list[list[list[Any]]] = [
     [["w", "x", 1], ["w", "y", 1]],
     [["w", "x", 2], ["w", "y", 2]],

@@ -249,7 +249,6 @@ def test_a_false_progress_notification_and_its_valid_twin(kind: str, bad: Did, g
     assert verdict_of([ONE, TWO, THREE, good]).status == "valid"
 
 
-@pytest.mark.slow
 def test_random_progress_notifications_get_the_oracles_verdict() -> None:
     """Checker and oracle agree on small histories in which watches tell of any progress."""
     rng, changed = random.Random(1), 0
@@ -277,7 +276,6 @@ def test_a_change_that_nobody_made_is_no_gap() -> None:
 
 @pytest.mark.parametrize("table", [0, 4], ids=["sorted", "by table"])
 @pytest.mark.parametrize("seed", range(2))
-@pytest.mark.slow
 def test_random_histories_get_the_oracles_verdict(seed: int, table: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Checker and oracle agree on small histories, with both ways to group deliveries."""
     monkeypatch.setattr(deliveries, "_TABLE", table)
@@ -303,7 +301,6 @@ def test_watches_without_values_get_the_oracles_verdict(seed: int) -> None:
 
 
 @pytest.mark.parametrize("by", [1 << 33, 1 << 58])
-@pytest.mark.slow
 def test_revisions_may_be_far_apart(by: int) -> None:
     """Only the order of revisions counts. Those of ZooKeeper jump with each epoch, and may be any number of 64 bits."""
     rng = random.Random(by)

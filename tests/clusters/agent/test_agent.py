@@ -20,7 +20,7 @@ from tests.support.real.outside import as_root
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]
 

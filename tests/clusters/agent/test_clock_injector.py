@@ -18,7 +18,6 @@ from tests.support.real.clock_servers import HOUR_NS, Server, clock_of, kernels_
 from tests.wording import gives
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.real,
     pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/clusters/agent/test_arm.py does this"),
 ]

@@ -15,7 +15,7 @@ from kingslayer.harness.cluster.evidence.node_checks import differences
 from tests.support.real.outside import as_root
 from tests.support.real.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]

@@ -12,7 +12,7 @@ from kingslayer.clusters.agent.processes import linux_version
 from tests.support.real import alarming_server
 from tests.support.real.judged import judged
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 WAIT_S = 120
 FAMILY = """

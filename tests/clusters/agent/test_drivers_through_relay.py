@@ -17,7 +17,7 @@ from kingslayer.clusters.agent.dialects import INVALID, message
 from tests.source import ROOT
 from tests.support.real.relayed_databases import HOST, Relayed, postgres_server, redis_server, wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 INSERT = "INSERT INTO t VALUES (?)"
 DELETE = "DELETE FROM t"

@@ -11,7 +11,7 @@ import pytest
 from kingslayer.harness.session.pool.children import COMMAND
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 UNDER_LISTENER = """
 import socket, subprocess, sys

@@ -30,7 +30,7 @@ from tests.support.real.remains import containers, remains
 from tests.support.real.waiting import until, until_now
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.real.judged import judged, latest, scheduled, verified
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 RUN = ("--nodes", "3", "--rate", "100", "--seed", "1")
 CUT = {"kind": "partition", "start_s": 1.5, "stop_s": 2, "params": {"shape": "one", "order": ["n1", "n2", "n3"]}}

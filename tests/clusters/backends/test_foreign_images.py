@@ -22,7 +22,7 @@ from tests.clusters.systems.described.described import NODES, described
 from tests.support.real.web_containers import IMAGE, ensure_image
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 SHIPPED = "/usr/share/doc/busybox-static/copyright"
 
 

@@ -19,7 +19,7 @@ from kingslayer.clusters.packages.debian import KEYRING, Packages, find_mirror
 from kingslayer.clusters.packages.sources import SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 
 
 @pytest.fixture

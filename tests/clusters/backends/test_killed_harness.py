@@ -22,7 +22,7 @@ from tests.support.real.own_cache import environment
 from tests.support.real.remains import containers, remains
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 COMMAND = "from kingslayer.harness.cli.main import main; main()"
 NODES = ["n1", "n2", "n3"]

@@ -18,7 +18,7 @@ from kingslayer.clusters.packages import images
 from tests.support.real.remains import remains
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker]
+pytestmark = [pytest.mark.real, pytest.mark.docker]
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="makes a machine of its own, which takes root")
 
 HARNESS = """

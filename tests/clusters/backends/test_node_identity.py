@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.real.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 FILES = ("/etc/hostname", "/etc/machine-id", "/etc/hosts")
 LOOK = """

@@ -16,7 +16,7 @@ from tests.support.real.ordinary_user import WITHOUT_ROOT, as_user, edit, new_sy
 from tests.support.real.probe_image import compose_2, ensure_images
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 
 SHORT = ("--cluster=1", "--cluster-seed=1", "--cluster-nemesis=none", "--cluster-time-limit=3")
 WATCHED = """

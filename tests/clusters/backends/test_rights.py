@@ -15,7 +15,7 @@ from kingslayer.clusters.backends.remote_node import RemoteNode
 from tests.support.real.outside import as_root
 from tests.support.real.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 Nodes = Sequence[RemoteNode]

@@ -24,8 +24,6 @@ from kingslayer.clusters.systems.redis import install as redis
 from kingslayer.clusters.systems.zookeeper import install as zookeeper
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 def archive(program: str) -> bytes:
     """Return an archive with one program, which is the same each time."""

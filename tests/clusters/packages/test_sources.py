@@ -18,8 +18,6 @@ from kingslayer.clusters.packages.debian import ENDED_SUITES, Packages
 from kingslayer.clusters.packages.sources import Release, SourceError
 from kingslayer.clusters.packages.unpack import unpack
 
-pytestmark = pytest.mark.slow
-
 needs_apt = pytest.mark.skipif(shutil.which("apt-get") is None, reason="apt-get is not installed")
 
 
@@ -75,7 +73,6 @@ def test_a_host_without_a_mirror_and_without_docker_says_so(
         Packages("stable", ["tool"], tmp_path).fetch(tmp_path)
 
 
-@pytest.mark.slow
 def test_wheels_need_no_pip_in_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """An environment of uv has none."""
     monkeypatch.setattr(sources, "PathFinder", SimpleNamespace(find_spec=lambda name: None))

@@ -14,8 +14,6 @@ from kingslayer.api.protocols import System
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS
 
-pytestmark = pytest.mark.slow
-
 TTL_S = 1.0
 
 

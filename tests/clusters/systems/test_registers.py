@@ -16,8 +16,6 @@ from kingslayer.harness.cluster.trial import lost_messages
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS, Contract, behind_proxy
 
-pytestmark = pytest.mark.slow
-
 VALUES: tuple[Any, ...] = (0, -1, 2**53, 1.5, True, "", "ü", [], [1, [2]], {"b": 1, "a": None}, "x" * 100_000)
 
 

@@ -25,8 +25,6 @@ from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local import local_coordinator, local_etcd
 from tests.support.local.local_node import LocalNode
 
-pytestmark = pytest.mark.slow
-
 PATIENCE_S = 5.0
 
 

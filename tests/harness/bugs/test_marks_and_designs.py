@@ -1,10 +1,10 @@
 """Whole sessions on variants of the templates: what `without` and `triage` excuse, and what they do not."""
 
 import re
-import subprocess
 
 import pytest
 
+from tests import inner
 from tests.support.real.judged import COMMAND
 
 pytestmark = [pytest.mark.soak, pytest.mark.netns]
@@ -54,7 +54,7 @@ class Project:
         self.folder = parent / "mine"
 
     def typed(self, code, command, *words):
-        done = subprocess.run([COMMAND.with_name(command), *words], cwd=self.folder, capture_output=True, text=True)
+        done = inner.run([COMMAND.with_name(command), *words], cwd=self.folder, capture_output=True, text=True)
         print(done.stdout[-4000:], done.stderr[-2000:])
         assert done.returncode == code
         return done.stdout

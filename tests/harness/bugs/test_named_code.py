@@ -12,7 +12,7 @@ import kingslayer
 from kingslayer.harness.bugs.named_code import load_named
 from kingslayer.harness.bugs.shrink.failure import read_failure, unshrunk
 from kingslayer.harness.cluster.configure import configure
-from kingslayer.harness.session.pool.children import COMMAND
+from tests import inner
 from tests.source import ROOT
 from tests.support.simulated import own_system
 
@@ -51,16 +51,15 @@ def describe_in(folder):
     return description
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "code"), [("shrink --minutes=0 --jobs=1", 0), ("replay --jobs=1", 1), ("triage --yes", 0)]
 )
 def test_a_command_loads_a_workload_only_with_the_flag_that_its_error_gives(command, code):
-    argv = [*COMMAND, *command.split(), RUN]
-    refused = subprocess.run(argv, capture_output=True, text=True, timeout=60)
+    argv = [*inner.COMMAND, *command.split(), RUN]
+    refused = inner.run(argv, capture_output=True, text=True, timeout=60)
     assert (refused.returncode, MARKER.exists(), Path("regressions").exists()) == (2, False, False)
 
-    done = subprocess.run([*argv, refused.stderr.split()[-1]], capture_output=True, text=True, timeout=120)
+    done = inner.run([*argv, refused.stderr.split()[-1]], capture_output=True, text=True, timeout=120)
     assert (done.returncode, MARKER.exists()) == (code, True), done.stderr
 
 

@@ -123,9 +123,7 @@ def test_a_long_value_is_cut(tmp_path, wording):
     assert len(str(refusal.value)) < 2_000
 
 
-@pytest.mark.parametrize(
-    ("count", "verdict"), [(200, "valid"), pytest.param(50_000, "unknown", marks=pytest.mark.slow)]
-)
+@pytest.mark.parametrize(("count", "verdict"), [(200, "valid"), (50_000, "unknown")])
 def test_very_many_operations_at_once_are_decided_or_given_up(tmp_path, count, verdict):
     """The search takes more operations than a word has bits, and does not begin where its masks would fill memory."""
     calls = [(at, "invoke", *(("write", at % 5) if at % 2 else ("read", None))) for at in range(count)]

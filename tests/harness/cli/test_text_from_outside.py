@@ -29,7 +29,6 @@ def harmless(text: str) -> bool:
     return all(char.isprintable() or char in "\n\t" for char in text)
 
 
-@pytest.mark.slow
 @given(st.text())
 def test_escapes_are_those_of_json(text: str) -> None:
     """Everything is visible afterwards, and JSON keeps its value."""

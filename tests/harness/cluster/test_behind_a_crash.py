@@ -15,7 +15,7 @@ from tests.clusters.systems.described.test_described import kingslayer
 from tests.support.real.judged import judged, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 RUN = ("kingslayer.toml", "--nodes=1", "--backend=netns", "--rate=30", "--concurrency=4", "--seed=1")
 STARTS_S = (1, 4.5, 8, 11.5)

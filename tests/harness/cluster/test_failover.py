@@ -14,8 +14,6 @@ from tests.core_workloads import CORE_WORKLOADS
 from tests.harness.evidence_systems import Intercepted, now_s
 from tests.harness.silent import Silent
 
-pytestmark = pytest.mark.slow
-
 SCENARIO = "leader-stays-dead"
 
 

@@ -14,7 +14,7 @@ from tests.support.real.judged import COMMAND, judged, latest
 from tests.support.real.ordinary_user import edit, new_system
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 PANICS = """
 with open(f"{FOLDER}/starts", "a") as starts:

@@ -26,8 +26,6 @@ from kingslayer.history.op import NEMESIS
 from kingslayer.nemesis.nemesis import Nemesis
 from kingslayer.workloads.tasks.client import TaskClient
 
-pytestmark = pytest.mark.slow
-
 ALL = ("lock", "election", "lease", "task-claim")
 SERVICE = "tests.support.generated.replicated:All"
 

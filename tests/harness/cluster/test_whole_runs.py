@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from kingslayer.history.op import NEMESIS
+from tests import inner
 from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.judged import COMMAND, judged, latest, scheduled
 from tests.support.real.own_cache import environment, run_below
@@ -22,7 +23,7 @@ from tests.support.real.remains import containers, remains, servers_on_host
 from tests.support.real.waiting import until_now
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 RUN = ("run", "coordinator", "--nodes", "3", "--rate", "100", "--seed", "7")
 LASTING = {"kind": "pause", "start_s": 0.5, "stop_s": 170, "params": {"target": "one", "nodes": ["n1"]}}
@@ -33,7 +34,7 @@ SUCCESS = re.compile(r'"process":\d+,"type":"ok".*\n')
 
 def kingslayer(folder: Path, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
     """Run the command to its end in a folder and return what it printed; it must end with this exit code."""
-    done = subprocess.run([COMMAND, *words], cwd=folder, env=environment(folder), capture_output=True, text=True)
+    done = inner.run([COMMAND, *words], cwd=folder, env=environment(folder), capture_output=True, text=True)
     assert done.returncode == code, done.stderr + done.stdout
     return done
 

@@ -21,8 +21,6 @@ from tests.seeds import seed_count
 from tests.virtual_time import run
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 HERE = "tests.harness.wrong_systems"
 
 HABITS = [

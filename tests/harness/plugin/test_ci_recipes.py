@@ -12,8 +12,6 @@ from kingslayer.harness.cli.report import report
 from tests.harness.plugin.test_session_page import links, status
 from tests.source import ROOT
 
-pytestmark = pytest.mark.slow
-
 pytest_plugins = ["pytester"]
 
 RECIPES = sorted((ROOT / "examples/ci").glob("*.yml"))

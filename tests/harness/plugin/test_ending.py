@@ -15,7 +15,6 @@ from tests.harness.plugin.test_manners import BUG, MEMORY, REGISTER, SUITE
 from tests.wording import gives
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 
 def test_a_green_session_ends_on_one_screen(pytester):

@@ -5,8 +5,6 @@ import subprocess
 import sys
 import typing
 
-import pytest
-
 from kingslayer import Experiment, ExperimentFixture
 from kingslayer.workloads import requests
 from tests.source import ROOT
@@ -42,7 +40,6 @@ def test_{number}(experiment: ExperimentFixture) -> None:
 """
 
 
-@pytest.mark.slow
 def test_mypy_finds_each_planted_mistake_and_nothing_else(tmp_path):
     tests = [
         TEST.format(number=number, workload=workload, right=right, wrong=wrong)

@@ -13,7 +13,7 @@ from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.inner_pytest import run_pytest
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 OLD_LEADER = """
 import pytest

@@ -10,7 +10,6 @@ from kingslayer.harness.session.result import result_of
 from tests.harness.cluster.test_boot_crashes import ASSERTION, SYSTEM, Fragile, ends_with
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 LATEST = Path("store/latest-session")
 SUITE = (

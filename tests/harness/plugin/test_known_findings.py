@@ -80,7 +80,6 @@ def test_the_entries_name_what_exists():
         assert all(any(re.fullmatch(value, one) for one in offered[name]) for name, value in each.options.items())
 
 
-@pytest.mark.slow
 def test_the_suite_passes_with_a_known_finding(pytester, monkeypatch):
     """Another anomaly fails it, and so does the same one in a test of the user's."""
     entries = [Published(system="memory", note="as everybody knows")]
@@ -97,7 +96,6 @@ def test_the_suite_passes_with_a_known_finding(pytester, monkeypatch):
     assert pytester.runpytest(*cluster).parseoutcomes()["failed"] == 1
 
 
-@pytest.mark.slow
 def test_the_suites_lock_run_is_dense(pytester):
     """Hot keys give it several times the operations. Time is virtual, so the numbers are the same on each machine."""
 

@@ -21,8 +21,6 @@ from tests.core_workloads import CORE_WORKLOADS
 from tests.harness.plugin.test_plugin_sessions import LIGHT, eventually
 from tests.source import ROOT
 
-pytestmark = pytest.mark.slow
-
 pytest_plugins = ["pytester"]
 
 UNSEEDED = ("--cluster=3", "--cluster-system=memory", "--cluster-time-limit=1", "--cluster-rate=100")

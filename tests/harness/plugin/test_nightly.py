@@ -30,11 +30,11 @@ from kingslayer.harness.session.suite.hunted import Hunt
 from kingslayer.harness.session.views.phrases import headline
 from kingslayer.options.config import RunConfig
 from kingslayer.promises.standing import times_tested
+from tests import inner
 from tests.addons.dask.dask_fleet import loopback
 from tests.regression_cases import written
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 LATEST = Path("store/latest-session")
 SYSTEM = "service:Memory"
@@ -376,7 +376,7 @@ def test_a_session_whose_workers_never_came_is_no_pass(pytester, tmp_path):
     pytester.makepyfile(test_own="def test_own(run_workload): run_workload('register')")
     words = ["test_own.py", "--pyargs", "kingslayer.workloads.suite", "--cluster-nemesis=none", "--cluster-budget=2s"]
     with loopback(tmp_path / "dask") as fleet:
-        result = pytester.runpytest_subprocess(*SESSION, *words, f"--cluster-scheduler={fleet.address}")
+        result = inner.run_pytest(pytester, *SESSION, *words, f"--cluster-scheduler={fleet.address}")
     assert (result.ret, result.parseoutcomes()["passed"]) == (4, 1)
     assert "no dask worker" in result.stdout.str()
 
@@ -457,7 +457,7 @@ def test_a_hidden_file_ends_the_session_before_its_first_test(pytester, tmp_path
     (pytester.path / ".env").touch()
     with loopback(tmp_path / "dask") as fleet:
         words = ["--cluster=1", "--cluster-backend=netns", f"--cluster-scheduler={fleet.address}"]
-        result = pytester.runpytest_subprocess(*words)
+        result = inner.run_pytest(pytester, *words)
     assert result.ret == 2
     assert "local_files" in result.stderr.str()
     assert "[options] without" in result.stderr.str()
@@ -466,7 +466,7 @@ def test_a_hidden_file_ends_the_session_before_its_first_test(pytester, tmp_path
 def test_a_session_refuses_a_fact_outside_of_the_info(pytester):
     memory = "from kingslayer.clusters.systems.memory.system import Memory"
     pytester.makepyfile(mine=f'{memory}\nclass Mine(Memory):\n    extends = "checks.py"')
-    result = pytester.runpytest_subprocess("--cluster=1", "--cluster-system=mine:Mine", "--collect-only")
+    result = inner.run_pytest(pytester, "--cluster=1", "--cluster-system=mine:Mine", "--collect-only")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     assert "Mine has attributes: extends" in result.stderr.str()
 

@@ -10,7 +10,6 @@ from kingslayer.promises.member_situations import failovers_after_replacement, f
 from tests.harness.plugin.test_experiments import Played
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 
 def played(pytester, steps, given="", workload="register"):

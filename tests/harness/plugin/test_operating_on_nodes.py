@@ -6,7 +6,7 @@ from tests.source import ROOT
 from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.ordinary_user import as_user
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 OPERATED = """
 import pytest

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 pytest_plugins = ["pytester"]
 
 CONFTEST = """
@@ -78,7 +76,6 @@ def unperformed(result):
     return [line.split(": ")[1] for line in result.outlines if line.startswith("not performed: ")]
 
 
-@pytest.mark.slow
 def test_the_short_suite_performs_own_faults_and_actions_or_names_them(pytester):
     """A fault in conftest.py belongs to no system, so it is used only by name."""
     pytester.makeconftest(CONFTEST)

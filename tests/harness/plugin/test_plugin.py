@@ -63,7 +63,6 @@ def test_nothing_heavy_without_a_cluster(pytester: pytest.Pytester) -> None:
     result.stdout.no_fnmatch_line("*consistency*")
 
 
-@pytest.mark.slow
 def test_simulated_runs_need_no_cluster(pytester: pytest.Pytester) -> None:
     """A test can try many seeds in virtual time. Real machines are chosen by options only."""
     pytester.makepyfile("""

@@ -9,7 +9,7 @@ import pytest
 from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.inner_pytest import passed
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 TESTS = '''
 import signal

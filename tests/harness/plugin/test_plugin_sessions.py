@@ -13,9 +13,8 @@ from time import monotonic, sleep
 
 import pytest
 
+from tests import inner
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 pytest_plugins = ["pytester"]
 
@@ -66,7 +65,7 @@ def test_downloads_are_shown(pytester: pytest.Pytester) -> None:
         """,
         test_slow="def test_slow(cluster): cluster.boot()",
     )
-    result = pytester.runpytest_subprocess(*LIGHT, "--cluster=3", "--cluster-system=slow:Slow")
+    result = inner.run_pytest(pytester, *LIGHT, "--cluster=3", "--cluster-system=slow:Slow")
     result.assert_outcomes(passed=1)
     result.stderr.fnmatch_lines(["cluster: making the image"])
 

@@ -81,7 +81,6 @@ def commit(old="", new=""):
     return typed("git rev-parse HEAD").strip()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 6))])
 def test_the_page_leads_from_a_red_job_to_a_proven_fix(seed, tmp_path, monkeypatch):

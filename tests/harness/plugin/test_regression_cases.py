@@ -25,7 +25,6 @@ from tests.source import ROOT
 from tests.wording import gives
 
 pytest_plugins = ["pytester"]
-pytestmark = pytest.mark.slow
 
 SYSTEM = "tests.support.generated.builds:Planted"
 CLUSTER = ("--cluster=3", f"--cluster-system={SYSTEM}", "--cluster-seed=1")

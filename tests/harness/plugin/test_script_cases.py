@@ -159,7 +159,6 @@ def test_a_message_has_the_steps_of_its_script(wording):
     wording(paragraphs[1], *RENEWAL.split("; "))
 
 
-@pytest.mark.slow
 def test_pytest_fails_passes_and_refuses_a_written_case(pytester):
     written(LATE_RELEASE, MEMORY | {"options": {"bug": "lock-foreign-release"}})
     pytester.runpytest().assert_outcomes(failed=1)
@@ -169,7 +168,6 @@ def test_pytest_fails_passes_and_refuses_a_written_case(pytester):
     assert pytester.runpytest().ret == 2
 
 
-@pytest.mark.slow
 def test_a_script_loses_its_needless_steps_and_then_proves_the_fix():
     mistake = "lock: forgets try_acquire at a restart"
     run = played("a: try_acquire ttl=long; b: try_acquire; pause all; kill all; c: try_acquire", forgetting(mistake))
@@ -189,7 +187,6 @@ def test_a_bug_outside_of_scripts_has_no_script_to_shrink():
     assert shrink_script(run.folder.path, CASES, print, bug=Bug()) is None
 
 
-@pytest.mark.slow
 def test_a_script_that_leaves_a_part_of_the_proof_to_the_usual_load_is_shrunk_last():
     """The load completes the tasks of scripts, too. So a script without `complete` can meet this bug by luck."""
     mistake = "tasks: reopens completed tasks at a restart"

@@ -19,9 +19,8 @@ from kingslayer.harness.session.suite import scope
 from kingslayer.harness.session.views import files, promises, terminal
 from kingslayer.harness.session.views.page import page_of
 from kingslayer.primitives.catalog import BUILT_IN
+from tests import inner
 from tests.harness.session.records import night_of
-
-pytestmark = pytest.mark.slow
 
 pytest_plugins = ["pytester"]
 
@@ -155,7 +154,7 @@ def test_a_killed_session_replaces_an_older_green_one(pytester):
     """Its page shows its failure, also after `report`, and nothing of the older session."""
     pytester.makepyfile(test_own=GOOD + "def test_bad(run_workload): run_workload(**STALE)\ndef test_x(): os._exit(9)")
     pytester.runpytest(*MEMORY, "-k", "good")
-    pytester.runpytest_subprocess(*MEMORY, "-k", "not good")
+    inner.run_pytest(pytester, *MEMORY, "-k", "not good")
     assert status() == ("invalid", "failed")
     warnings = []
     files.report([Path("store")], None, warnings.append)

@@ -15,8 +15,6 @@ from kingslayer.promises import cluster
 from kingslayer.reports.results import PromiseCell, PromiseGrid, PromiseRow, ReportLink, ResultsPage
 from tests.harness.plugin.test_session_page import MEMORY, PAGE, REGISTER, status
 
-pytestmark = pytest.mark.slow
-
 pytest_plugins = ["pytester"]
 
 REGISTERS = """

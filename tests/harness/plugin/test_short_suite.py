@@ -3,8 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
-
 from kingslayer.harness.session.record import read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite.entry import LEFT, UNFIT
@@ -12,8 +10,6 @@ from kingslayer.harness.session.suite.selection import FREE_PLACES_MIN
 from kingslayer.harness.session.views.situations import situation_rows
 from kingslayer.promises.situations import skewed_failovers
 from tests.core_workloads import CORE_WORKLOADS
-
-pytestmark = pytest.mark.slow
 
 pytest_plugins = ["pytester"]
 

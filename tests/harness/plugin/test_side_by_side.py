@@ -26,7 +26,7 @@ from tests.support.real.judged import COMMAND
 from tests.support.real.own_cache import environment
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 @contextmanager

@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from tests import inner
 from tests.support.real.ordinary_user import edit, new_system
 
 ELECTOR = """
@@ -21,14 +22,14 @@ role = "/role"
 """
 
 pytest_plugins = ["pytester"]
-pytestmark = [pytest.mark.slow, pytest.mark.netns]
+pytestmark = pytest.mark.netns
 
 
 def listed(pytester, description, *words):
     """Return the ids of the tests that a session would run, as one string."""
     pytester.makepyfile(server="")
     pytester.makefile(".toml", kingslayer=description)
-    result = pytester.runpytest_subprocess("--cluster=3", "--cluster-seed=1", "--collect-only", "-q", *words)
+    result = inner.run_pytest(pytester, "--cluster=3", "--cluster-seed=1", "--collect-only", "-q", *words)
     assert result.ret == 0
     return "\n".join(line for line in result.outlines if "::test_" in line)
 

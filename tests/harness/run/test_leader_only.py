@@ -17,8 +17,6 @@ from kingslayer.options.config import RunConfig
 from kingslayer.workloads import WORKLOADS
 from tests.harness.virtual_runs import run
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "kill", "pause")
 NODES = ("n1", "n2", "n3", "n4")
 

@@ -5,8 +5,6 @@ import pytest
 from benchmarks.simulated.matrix import VALID_SHARE, Draw, outcome, play, valid_share
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 DRAWS = seed_count(soak=400, gate=24)
 SECONDS_PER_DRAW = 12.5
 """The limit only ends a hang, so it grows with the series."""

@@ -29,8 +29,6 @@ from tests.harness.memory_runs import config, run_one
 from tests.seeds import seed_count
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "pause", "kill")
 
 

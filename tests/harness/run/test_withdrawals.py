@@ -8,8 +8,6 @@ from benchmarks.generated import recoveries, slower
 from kingslayer.api.errors import UsageError
 from kingslayer.promises.standing import PromiseRun, PromiseState, promise_broken_by, standings
 
-pytestmark = pytest.mark.slow
-
 FREES_CLAIMS = "tasks: resets the expiry at a restart"
 
 
@@ -48,7 +46,6 @@ def test_a_wrong_entry_is_refused_with_the_valid_names(entry, wording):
         run([entry])
 
 
-@pytest.mark.slow
 def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
     name = "lock: loses each row at a restart"
     server = recoveries.wrong_servers()[name]
@@ -56,7 +53,6 @@ def test_a_server_whose_holds_expire_during_its_restart_is_not_fixed():
     assert slower.answers(name, server, {"outage_s": 9.0}) == ("not judged", "gone")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mistake", "event"),
     [

@@ -15,8 +15,6 @@ from tests.harness.cluster.driving import test_progress
 from tests.harness.cluster.driving.test_progress import fault, kinds
 from tests.harness.evidence_systems import HangsInChange, Intercepted, Memory, now_s
 
-pytestmark = pytest.mark.slow
-
 run = partial(test_progress.run, module="run.test_wrong_verdicts", nodes=3)
 
 

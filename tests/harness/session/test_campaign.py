@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -21,12 +20,11 @@ from kingslayer.harness.session.views import rows as campaign
 from kingslayer.harness.session.views.rows import Row
 from kingslayer.history.verdict import Anomaly, OpCounts, Summary
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.harness.session.records import night_of
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
-COMMAND = (sys.executable, "-c", "from kingslayer.harness.cli.main import main; main()", "campaign")
+COMMAND = (*inner.COMMAND, "campaign")
 BASE = {"seed": 4, "time_limit": 0.5}
 
 
@@ -84,7 +82,7 @@ def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:
     argv = [*COMMAND, "memory", "--workload", "register", "--nemesis", "none", "--nemesis", "kill", "--jobs", "2"]
     argv += ["--time-limit", "1", "--option", "bug=stale-reads", "--store", str(tmp_path)]
     argv += ["--facet", "lock=team"]
-    done = subprocess.run([*argv, "--json"], capture_output=True, text=True, check=False)
+    done = inner.run([*argv, "--json"], capture_output=True, text=True, check=False)
     found = msgspec.json.decode(done.stdout, type=list[Row])
     assert [(row.nemesis, row.verdicts) for row in found] == [("none", {"invalid": 1}), ("kill", {"invalid": 1})]
     assert done.returncode == 1, done.stderr
@@ -98,7 +96,7 @@ def test_a_campaign_runs_and_shows_its_table(tmp_path: Path) -> None:
 @pytest.mark.parametrize("words", ["noop --workload register,lock", "memory --nemesis none --nemesis process"])
 def test_no_run_starts_if_a_later_one_is_impossible(words: str, tmp_path: Path) -> None:
     """A facet or a fault that the last cell lacks is reported before the first cell runs."""
-    done = subprocess.run([*COMMAND, *words.split(), "--store", str(tmp_path)], capture_output=True, text=True)
+    done = inner.run([*COMMAND, *words.split(), "--store", str(tmp_path)], capture_output=True, text=True)
     assert (done.returncode, [*tmp_path.iterdir()]) == (2, [])
     assert gives(done.stderr, "no run")
 
@@ -106,7 +104,7 @@ def test_no_run_starts_if_a_later_one_is_impossible(words: str, tmp_path: Path) 
 def test_a_wrong_option_ends_the_campaign(tmp_path: Path) -> None:
     """A run that could not start is a usage error that names the option and the run, not a traceback."""
     argv = [*COMMAND, "memory", "--nemesis", "none", "--option", "bug=fire", "--store", str(tmp_path)]
-    done = subprocess.run([*argv, "--workload", "register"], capture_output=True, text=True, check=False)
+    done = inner.run([*argv, "--workload", "register"], capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert gives(done.stderr, "bug=fire")
     assert gives(done.stderr, "no run", "memory register none")

@@ -10,7 +10,7 @@ from kingslayer.harness.session.pool.heartbeat import Heartbeat
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.options.config import RunConfig
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 @pytest.mark.parametrize("reuses", [False, True], ids=["child", "warm"])

@@ -1,7 +1,6 @@
 """Hunts: how they group findings, how they resume, and the tests with which they end."""
 
 import json
-import subprocess
 import sys
 from itertools import chain, repeat
 from pathlib import Path
@@ -25,9 +24,8 @@ from kingslayer.harness.session.unshrunk import Tried, groups
 from kingslayer.history.causes import Cause, Problem
 from kingslayer.history.verdict import Anomaly, Circumstances, Summary
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 LATEST = Path("store/latest-night")
 
@@ -260,7 +258,6 @@ def test_mistakes_are_told_before_the_first_run(words, facts, wording):
     assert not [*Path().iterdir()]
 
 
-@pytest.mark.slow
 def test_a_hunt_ends_with_a_test_that_fails_for_the_bug():
     """Nothing is faked but the clock. Of the runs, only the invalid ones stay."""
     words = (
@@ -274,5 +271,5 @@ def test_a_hunt_ends_with_a_test_that_fails_for_the_bug():
     assert len([*Path("store").glob("memory-*/*")]) == results["verdicts"]["invalid"]
     assert all(json.loads(line)["outcome"]["processor_s"] for line in (LATEST / "runs.jsonl").read_text().splitlines())
     argv = [sys.executable, "-m", "pytest", "-p", "no:hypothesispytest", tried["test"]]
-    said = subprocess.run(argv, capture_output=True, text=True).stdout
+    said = inner.run(argv, capture_output=True, text=True).stdout
     assert ("1 failed" in said, tried["kinds"][0] in said) == (True, True), said

@@ -23,8 +23,6 @@ from tests.harness.session.planned import chosen, hunt_of
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 OF_PAUSES = {name for name in scenarios.FILES if scenarios.shipped(name).families() == ["pause"]}
 
 

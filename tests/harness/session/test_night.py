@@ -33,8 +33,6 @@ from tests.checkers.histories import history
 from tests.source import ROOT
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 RUNS = '[[runs]]\nsystems = ["memory"]\nworkloads = ["register"]\nfaults = ["none"]\ntime_limit = 0.5\n'
 LATEST = Path("store/latest-night")
 

@@ -2,7 +2,6 @@
 
 import re
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Anomaly, Summary
+from tests import inner
 from tests.harness.session.test_night import RUNS, answer, night
 from tests.regression_cases import written
 
@@ -50,7 +50,6 @@ def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.slow
 def test_the_worst_run_of_a_test_wins():
     """A later valid run does not hide it, and every invalid run is kept."""
     Path("test_locks.py").write_text(LOCKS.format(cases=[1, 2, 0]))
@@ -82,7 +81,6 @@ def test_a_night_resumes_only_with_the_same_build(monkeypatch, helper, runs):
     assert (night(text).exit_code, len(seeds)) == (0, runs)
 
 
-@pytest.mark.slow
 def test_a_night_without_its_valid_runs_resumes_and_counts_them():
     """Only the invalid runs keep their folders, and the page still has the promises that the others held."""
     table = '[[runs]]\nsystems = ["memory"]\nfaults = ["none"]\ntime_limit = 2\nseeds = 2\n'
@@ -179,11 +177,10 @@ def test_shrink_drops_no_option_that_may_be_a_promise():
     assert all(promises.items() <= options.items() for options in tried)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("cases", "name", "code"), [([0], "Lock", 0), ([], "Lock", 1), ([0], "Renamed", 1)])
 def test_a_written_test_needs_a_valid_run(cases, name, code):
     """The user's test may be skipped, or check another class."""
     Path("test_locks.py").write_text(LOCKS.format(cases=cases))
     given = {"workload": "lock", "concurrency": 3, "time_limit_s": 1.0, "replay": "pytest test_locks.py"}
     case = written(RunConfig(system=name, subject="library", **given))
-    assert subprocess.run([sys.executable, "-m", "pytest", case]).returncode == code
+    assert inner.run([sys.executable, "-m", "pytest", case]).returncode == code

@@ -15,16 +15,14 @@ import pytest
 from kingslayer.addons.libraries.shared.variation import STORE
 from kingslayer.harness.session.outcome import Outcome
 from kingslayer.harness.session.pool import local_executor
-from kingslayer.harness.session.pool.children import COMMAND
 from kingslayer.harness.session.pool.local_executor import LocalExecutor
 from kingslayer.harness.session.pool.pool import RunPool
 from kingslayer.history.verdict import Summary
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.source import ROOT
 from tests.support.real.waiting import until_now
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 SYSTEM = """
 import os, signal, time
@@ -125,12 +123,11 @@ def test_a_run_that_ignores_the_stop_does_not_hold_the_pool(monkeypatch: pytest.
     assert states() == []
 
 
-@pytest.mark.slow
 def test_maelstrom_tries_one_seed_after_the_other() -> None:
     """--test-count prints a verdict for each seed, and the program still gets its own arguments."""
     words = "maelstrom test -w echo --node-count 1 --time-limit 0.5 --rate 50 --seed 5 --test-count 2 --json --bin"
-    argv = [*COMMAND, *words.split(), sys.executable, "--", str(ROOT / "examples/maelstrom_node.py"), "echo"]
-    done = subprocess.run(argv, capture_output=True, text=True)
+    argv = [*inner.COMMAND, *words.split(), sys.executable, "--", str(ROOT / "examples/maelstrom_node.py"), "echo"]
+    done = inner.run(argv, capture_output=True, text=True)
     found = [json.loads(line) for line in done.stdout.splitlines()]
     assert [(each["verdict"], each["seed"]) for each in found] == [("valid", 5), ("valid", 6)], done.stderr
     assert done.returncode == 0
@@ -158,7 +155,6 @@ time.sleep(900)
 """
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "table",
     ['tests = ["test_long.py"]', 'maelstrom = { bin = "./node", workload = "echo", node_count = 1, time_limit = 900 }'],
@@ -170,7 +166,9 @@ def test_runs_end_when_their_pool_is_killed(table):
     Path("node").write_text(f"#!/bin/sh\necho $$ > pid\nexec {node}\n")
     Path("node").chmod(0o755)
     Path("night.toml").write_text(f"[[runs]]\n{table}\n")
-    with subprocess.Popen([*COMMAND, "campaign", "night.toml"], env=os.environ | {"TMPDIR": os.getcwd()}) as night:
+    with subprocess.Popen(
+        [*inner.COMMAND, "campaign", "night.toml"], env=os.environ | {"TMPDIR": os.getcwd()}
+    ) as night:
         try:
             until_now(lambda: Path("pid").exists() and Path("pid").read_text(), "the run has begun")
         finally:

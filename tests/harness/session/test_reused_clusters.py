@@ -16,7 +16,7 @@ from tests.support.real.own_cache import environment
 from tests.support.real.remains import servers_on_host
 from tests.support.real.waiting import until_now
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 def machines(folder):

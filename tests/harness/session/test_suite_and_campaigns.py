@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from kingslayer.harness.run.store import RunFolder
+from tests import inner
 from tests.chance import CAUSES, Unlucky
 from tests.support.real.inner_pytest import passed
 from tests.support.real.judged import COMMAND
@@ -40,7 +40,7 @@ def test_the_shipped_suite_passes_on_etcd(tmp_path: Path, part: str) -> None:
 def test_a_campaign_is_valid(tmp_path: Path, words: str) -> None:
     """No run accuses its system; a campaign with an anomaly in any of its runs ends with 1."""
     argv = [COMMAND, "campaign", *words.split(), "--nodes", "3", "--rate", "200", "--backend", "netns"]
-    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run(argv, cwd=tmp_path, capture_output=True, text=True)
     summaries = [RunFolder(path.parent).summary() for path in tmp_path.glob("store/*/[0-9]*/verdict.json")]
     causes = [each.cause for each in summaries if each.verdict != "valid"]
     if causes and all(cause in CAUSES for cause in causes):

@@ -18,7 +18,7 @@ from tests.support.real.servers import Servers
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, Any]] = {

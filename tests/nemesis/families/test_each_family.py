@@ -11,7 +11,7 @@ from kingslayer.nemesis.families import FAMILIES
 from tests.clusters.systems.described.test_shared_services import FAULTS as OF_SERVICES
 from tests.support.real.judged import judged, latest, scheduled
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 ORDER = {"order": ["n1", "n2", "n3"]}
 N2 = {"target": "one", "nodes": ["n2"]}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import subprocess
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,11 +15,12 @@ from kingslayer.api.errors import ClusterError
 from kingslayer.api.parts import Hit
 from kingslayer.api.protocols import Backend, Node
 from kingslayer.nemesis.families.crash_point import CrashPoint, CrashPointParams
+from tests import inner
 from tests.support.real.judged import COMMAND, judged
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 WRITER = """
 import errno, mmap, os, signal, socket, time
@@ -318,7 +318,7 @@ def test_a_run_stores_the_site_that_it_hit(tmp_path: Path) -> None:
 def test_a_pattern_that_fits_no_site_is_named_before_the_clients_begin(tmp_path: Path) -> None:
     """The line lists the sites. If none fits until the end, the run is no evidence."""
     words = "run coordinator --nodes 1 --backend netns --rate 50 --time-limit 4 --nemesis crash-point --points nothing"
-    done = subprocess.run([COMMAND, *words.split()], cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run([COMMAND, *words.split()], cwd=tmp_path, capture_output=True, text=True)
     before = done.stderr.partition("running ")[0]
     assert (done.returncode, gives(before, "no failpoint", "'nothing'"), "of data/log" in before) == (4, True, True)
     assert gives(done.stderr, "sites", "--points")

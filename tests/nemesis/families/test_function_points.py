@@ -19,7 +19,7 @@ from tests.support.real.backends import MOSTLY_NETNS
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 PUT = r"etcdserver\.\(\*EtcdServer\)\.Put$"
 PATIENCE_S = 30

@@ -8,7 +8,7 @@ from kingslayer.harness.run.store import RunFolder
 from tests.clusters.systems.described.test_described import kingslayer
 from tests.source import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 DESCRIPTION = """
 [server]

@@ -16,7 +16,7 @@ from kingslayer.history.op import Call
 from kingslayer.nemesis import Nemesis
 from tests.support.real.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 Make = type[Etcd] | type[Coordinator]

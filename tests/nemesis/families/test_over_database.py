@@ -1,17 +1,17 @@
 """Faults at statements find the mistakes of a background job and name them, and electors get a verdict."""
 
 import shutil
-import subprocess
 import sys
 
 import pytest
 
+from tests import inner
 from tests.clusters.systems.described.test_shared_services import PROGRAMS, WITH_POSTGRES
 from tests.source import ROOT
 from tests.support.real.judged import COMMAND, judged, latest, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 QUEUE = """
 [services.db]
@@ -105,7 +105,7 @@ def test_an_elector_gets_a_verdict(tmp_path, behaviour, scenario, verdict):
 def test_a_correct_elector_passes_its_suite(tmp_path, cluster_seed):
     write_project(tmp_path, ELECTOR, "elector")
     argv = [COMMAND.with_name("pytest"), "--cluster=3", f"--cluster-seed={cluster_seed}", "--cluster-jobs=1"]
-    done = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run(argv, cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
 
 

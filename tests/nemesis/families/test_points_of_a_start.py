@@ -9,7 +9,7 @@ from tests.clusters.systems.described.test_described import write
 from tests.source import ROOT
 from tests.support.real.judged import judged
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 DESCRIPTION = """
 [server]
@@ -62,7 +62,6 @@ def sites_of_run(folder, first, faults):
     return json.loads((folder / "store/latest/sites.json").read_text())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("once_serving", "hits"), [("true", 0), pytest.param("false", 1, marks=pytest.mark.soak)])
 def test_once_serving_spares_the_sites_of_a_start(once_serving, hits, tmp_path):
     """This server writes to its folder only while it starts. The twin must arm its failpoint within 2 s."""
@@ -70,7 +69,6 @@ def test_once_serving_spares_the_sites_of_a_start(once_serving, hits, tmp_path):
     assert sum(site["hits"] for site in sites.values()) == hits
 
 
-@pytest.mark.slow
 def test_a_crash_is_repeated_to_reach_a_site_of_its_recovery(tmp_path):
     """Only a start after a kill between `touch` and `mv` removes the draft, and a plain kill hardly ever comes then."""
     sites = sites_of_run(tmp_path, LEAVES_DRAFTS, RECOVERY_FAULTS)

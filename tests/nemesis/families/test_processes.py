@@ -16,7 +16,7 @@ from tests.support.real.servers import Servers
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 OBEYS = """

@@ -12,7 +12,7 @@ from tests.clusters.systems.described.test_described import write
 from tests.source import ROOT
 from tests.support.real.judged import judged
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 DESCRIPTION = """
 [server]
@@ -56,7 +56,6 @@ def test_a_removal_that_is_undone_breaks_its_promise(tmp_path):
     assert standing_after(tmp_path, "forgets-removals", "invalid")[cluster.REMOVAL] is PromiseState.BROKEN
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("design", "keys", "verdict", "state"),
     [
@@ -70,7 +69,6 @@ def test_one_nodes_word_confirms_a_removal_only_if_it_is_said_to_be_committed(de
     assert standing_after(tmp_path, design, verdict, keys=keys)[cluster.REMOVAL] is state
 
 
-@pytest.mark.slow
 def test_an_old_list_before_an_election_undoes_no_removal(tmp_path):
     kill = '[[fault]]\nkind = "kill"\nat = 1.5\nlasts = 0.1\nparams = { target = "one", nodes = ["n1"] }\n'
     states = standing_after(tmp_path, "elects-slowly", "valid", ', shares = ["servers"]', kill, "committed = true")

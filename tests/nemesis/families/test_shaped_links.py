@@ -16,7 +16,7 @@ from kingslayer.nemesis import Nemesis
 from tests.support.real.servers import Servers
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 Run = Callable[..., Any]
 EFFECTS: dict[str, dict[str, float]] = {

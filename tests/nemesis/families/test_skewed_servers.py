@@ -29,7 +29,6 @@ from tests.support.real.waiting import until
 from tests.wording import gives
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.real,
     pytest.mark.skipif(platform.machine() != "x86_64", reason="on ARM, tests/clusters/agent/test_arm.py does this"),
 ]

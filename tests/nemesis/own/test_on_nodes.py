@@ -8,7 +8,7 @@ from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.nemesis.own.reloading import DESCRIPTION
 from tests.support.real.judged import judged, latest, scheduled
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SMALL = ("--backend", "netns", "--rate", "60", "--concurrency", "6", "--seed", "1")
 RELOAD = """[faults.reload]

@@ -162,7 +162,6 @@ def scribble(node):
     assert summary.verdict == verdict, summary
 
 
-@pytest.mark.slow
 def test_shrink_keeps_an_own_fault_and_its_case_has_only_the_name(tmp_path):
     """The function is in a test file, so each command needs --load, and passes it on to the processes of its runs."""
     Path("test_mine.py").write_text(

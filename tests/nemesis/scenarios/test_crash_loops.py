@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.real.judged import judged
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 @pytest.mark.parametrize(

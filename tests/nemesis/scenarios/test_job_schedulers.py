@@ -9,7 +9,7 @@ from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.support.real.judged import judged, latest, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SMALL = ("--backend=netns", "--nodes=2", "--rate=20", "--concurrency=4", "--seed=1")
 RECORD = 'record = "python3 job_scheduler.py record {db} none"'

@@ -16,7 +16,7 @@ from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.support.real.judged import judged
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 SMALL = ("--backend=netns", "--nodes=2", "--rate=20", "--concurrency=4", "--seed=1")

@@ -28,8 +28,6 @@ from tests.support.generated.replicated import (
     run,
 )
 
-pytestmark = pytest.mark.slow
-
 CUT_OFF = "leader+minority+long"
 LEADS_AGAIN = "leader+minority+long+leads"
 RETURNS_SOON = "leader+minority+barely"

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import inner
 from tests.chance import Unlucky
 
 pytestmark = pytest.mark.soak
@@ -25,7 +26,7 @@ def test_a_term_that_is_not_stored_is_found(version, stores_its_term, tmp_path):
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", "lib", f"pysyncobj=={version}"]
     subprocess.run(install, cwd=folder, check=True)
     words = ["run", "--nodes=3", "--nemesis=voter-restarts", "--time-limit=10", "--json"]
-    done = subprocess.run(
+    done = inner.run(
         [Path(sys.executable).with_name("kingslayer"), *words], cwd=folder, capture_output=True, check=False
     )
     summary = json.loads(done.stdout)

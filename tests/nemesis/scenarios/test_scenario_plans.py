@@ -18,8 +18,6 @@ from kingslayer.nemesis.scenarios.episodes import plan_scenario, roles
 from kingslayer.nemesis.schedule.overlap import first_conflict
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 HEAD = '[scenario]\nmistake = "m"\nreaches = "r"\n'
 MIX = "[mix]\nseconds = 2\ninterval_s = 0.5\noverlap = 2\n[[mix.faults]]\n"
 

@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 from msgspec.structs import replace
 
 from kingslayer.api.errors import UsageError
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.configure import configure
-from kingslayer.harness.session.pool.children import COMMAND
 from kingslayer.harness.session.suite.planned_run import RATE
 from kingslayer.history.causes import Cause
 from kingslayer.nemesis import scenarios
+from tests import inner
 from tests.harness.silent import Silent
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 NOT_SIMULATED = {"crash-point", "function-point", "lag", "oversleep", "admin", "move"}
 REAL_ONLY = [name for name in scenarios.FILES if NOT_SIMULATED.intersection(scenarios.shipped(name).families())]
@@ -140,7 +136,7 @@ def test_the_command_takes_the_workload_that_can_see_the_mistake(tmp_path):
     words = ["run", "coordinator", "--backend=simulated", "--nodes=3", "--nemesis=leases-under-pauses", "--seed=1"]
     words += ["--time-limit=1", "--rate=50", f"--store={tmp_path}"]
     plain, other = (
-        subprocess.run([*COMMAND, *words, *more], capture_output=True, text=True) for more in ([], ["--workload=set"])
+        inner.run([*inner.COMMAND, *words, *more], capture_output=True, text=True) for more in ([], ["--workload=set"])
     )
     assert {each.name for each in tmp_path.glob("coordinator-*")} == {"coordinator-1-lease", "coordinator-1-set"}
     assert [gives(each.stderr, "lease, lock, election") for each in (plain, other)] == [False, True]

@@ -14,7 +14,7 @@ from tests.clusters.systems.described.test_shared_services import POSTGRES, PROG
 from tests.source import ROOT
 from tests.support.real.judged import judged, latest, scheduled, verified
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SMALL = ("--backend", "netns", "--nodes", "2", "--rate", "30", "--seed", "1")
 LEADER = {"group": "db", "target": "leader"}

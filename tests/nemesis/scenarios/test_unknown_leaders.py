@@ -11,8 +11,6 @@ from tests.harness.silent import Silent
 from tests.nemesis.scenarios.test_scenarios import UNREACHED
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TELLING = [("Logging", {}), ("Mute", {"followers": "refuse"}), ("Mute", {"followers": "redirect"})]
 
 

@@ -57,7 +57,6 @@ def test_every_family_comes_before_one_comes_again(
 
 
 @given(families, limits, intervals, st.integers(), st.integers(2, 4))
-@pytest.mark.slow
 def test_faults_overlap_as_far_as_they_may(
     names: list[str], limit_s: float, interval_s: float, seed: int, overlap: int
 ) -> None:

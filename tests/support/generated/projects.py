@@ -3,12 +3,12 @@
 import json
 import os
 import shutil
-import subprocess
 import sys
 from typing import NamedTuple
 
 from kingslayer.harness.session.record import read_record
 from kingslayer.harness.session.result import result_of
+from tests import inner
 from tests.source import ROOT
 from tests.support.generated.replicated import FOLDER
 
@@ -70,5 +70,5 @@ def short_suite(folder, nodes, seed, options=()):
     paths = os.pathsep.join([str(ROOT / "src"), str(ROOT)])
     environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": paths}
     with (folder / "log.txt").open("w") as log:
-        code = subprocess.run(command, cwd=folder, env=environment, stdout=log, stderr=log, check=False).returncode
+        code = inner.run(command, cwd=folder, env=environment, stdout=log, stderr=log, check=False).returncode
     return code, result_of(read_record((folder / "store/latest-session").resolve()))

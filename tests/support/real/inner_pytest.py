@@ -10,6 +10,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from tests import inner
 from tests.chance import PROPERTY, Unlucky
 from tests.source import ROOT
 
@@ -23,14 +24,9 @@ def run_pytest(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
     """Run pytest in a folder, and return how it ended; fail with all that it said where it does not end."""
     argv = [sys.executable, "-m", "pytest", "-Werror", "-p", "no:cacheprovider", "-p", "tests.chance"]
     argv += ["-o", f"faulthandler_timeout={STACKS_S}", *options]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    with subprocess.Popen(argv, cwd=folder, env=os.environ | {"PYTHONPATH": str(ROOT)}, **pipes) as process:
-        try:
-            output, _ = process.communicate(timeout=TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            process.terminate()
-            pytest.fail(f"pytest did not end within {TIMEOUT_S} s:\n{process.communicate()[0]}")
-    return subprocess.CompletedProcess(argv, process.returncode, output)
+    return inner.run(argv, cwd=folder, env=environment, timeout=TIMEOUT_S, **pipes)
 
 
 def passed(folder: Path, scratch: Path, *options: str, limit_s: float = 0) -> list[str]:

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from kingslayer import Cause
 from kingslayer.harness.run.store import RunFolder
+from tests import inner
 from tests.chance import CAUSES, Unlucky
 from tests.support.real.own_cache import environment
 
@@ -47,7 +48,7 @@ def judged(
     """
     times = ["--time-limit", f"{limit_s:g}", *(["--interval", f"{interval_s:g}"] if interval_s else [])]
     argv = [str(COMMAND), "run", *words, *times, "--json"]
-    done = subprocess.run(argv, cwd=folder, env=environment(folder, words[0]), capture_output=True, text=True)
+    done = inner.run(argv, cwd=folder, env=environment(folder, words[0]), capture_output=True, text=True)
     summary, said = json.loads(done.stdout or "{}"), done.stderr + done.stdout
     assert "Traceback" not in done.stderr, said  # a checker may have crashed beside one that found an anomaly
     if summary.get("cause") in CAUSES:

@@ -14,8 +14,6 @@ from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "pause", "kill")
 TIME_S = 8.0
 SEEDS_MAX = 20

@@ -13,8 +13,6 @@ from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 WORKLOADS = ("txn-append", "txn-register")
 ONLY_IN_LISTS = ("txn-double-appends", "txn-reordered-appends")
 SEEDS_MAX = 10

@@ -15,8 +15,6 @@ from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "pause", "kill")
 TIME_S = {"watch": 3.0, "lease": 12.0}
 BUGS = [

@@ -17,8 +17,6 @@ from tests.harness.memory_runs import config, run_one
 from tests.harness.virtual_runs import run
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "pause", "kill")
 
 

@@ -20,8 +20,6 @@ from tests import virtual_time
 from tests.harness import virtual_runs
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 SEEDS_MAX = 20
 CORRECT_SEEDS = seed_count(5)
 
@@ -49,7 +47,6 @@ def test_every_bug_is_found(bug: str, tmp_path: Path) -> None:
     assert any(run(seed, tmp_path, bug=bug)[0].verdict == "invalid" for seed in range(SEEDS_MAX))
 
 
-@pytest.mark.slow
 def test_correct_locks_are_not_accused(tmp_path: Path) -> None:
     """Under every family of faults the verdict is valid, and what a frozen holder did is told."""
     runs = [run(seed, tmp_path) for seed in range(CORRECT_SEEDS)]

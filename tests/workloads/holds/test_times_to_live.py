@@ -12,8 +12,6 @@ from kingslayer.options.config import RunConfig
 from tests.harness.virtual_runs import run
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 def summary_of(folder, workload, ttl_s, system="memory", time_limit_s=None, **options):
     config = RunConfig(

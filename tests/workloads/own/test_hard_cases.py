@@ -12,8 +12,6 @@ from kingslayer.harness.session.views.short_promises import short_lines
 from kingslayer.promises.standing import PromiseRun, standings
 from tests.support.simulated import hard_cases
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def run(tmp_path):

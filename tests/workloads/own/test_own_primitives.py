@@ -1,6 +1,5 @@
 """Whole runs of users' primitives and workloads, in virtual time."""
 
-import subprocess
 import sys
 from pathlib import Path
 
@@ -18,11 +17,10 @@ from kingslayer.harness.run.observer import Quiet
 from kingslayer.history.scripts import played_scripts
 from kingslayer.primitives.registry import LOADED, OWN
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings
+from tests import inner
 from tests.source import ROOT
 from tests.support.simulated import own_system
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 MODULE = own_system.__name__
 PERMITS = "semaphore.permits"
@@ -97,7 +95,7 @@ def test_a_lost_take_that_never_expires_is_found(run):
 def test_shrink_writes_the_script_of_a_lost_permit(run, tmp_path):
     result = run("Semaphores", "semaphore", "kill", cycles="faults", mistake="forgets")
     command = [Path(sys.executable).with_name("kingslayer"), "shrink", result.folder.path, "--jobs=1", "--to", tmp_path]
-    subprocess.run(command, cwd=ROOT, check=True, timeout=120)
+    inner.run(command, cwd=ROOT, check=True, timeout=120)
 
     OWN.clear()
     case = read_case(next(tmp_path.glob("*.case.toml")))

@@ -4,8 +4,6 @@ import pytest
 
 from tests.support.generated.replicated import FORWARDING, MISTAKEN, LimitedTasks, Lock, Server, Tasks, run
 
-pytestmark = pytest.mark.slow
-
 LEADS_FROM_SNAPSHOT = "follower+killed+long+leads/leader+killed"
 LEADS_AGAIN = "leader+killed/leader+alone+long+leads/leader+alone"
 FAILS_OVER_TWICE = "leader+minority+long/leader+alone"

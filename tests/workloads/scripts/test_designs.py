@@ -10,8 +10,6 @@ from kingslayer.harness.cluster.configure import configure
 from tests.support.generated.designs import DESIGNS, RUNS, Lock, config, summary_of
 from tests.support.generated.projects import short_suite
 
-pytestmark = pytest.mark.slow
-
 IN_THE_GATE = {
     ("DoublesAfterLongOutages", "restarts"),
     ("LockRefusesLongTimes", "restarts"),
@@ -25,7 +23,7 @@ IN_THE_GATE = {
 @pytest.mark.parametrize(
     ("name", "run"),
     [
-        pytest.param(name, run, marks=pytest.mark.slow if (name, run) in IN_THE_GATE else pytest.mark.soak)
+        pytest.param(name, run, marks=() if (name, run) in IN_THE_GATE else pytest.mark.soak)
         for name in DESIGNS
         for run in RUNS
     ],
@@ -37,7 +35,6 @@ def test_a_safe_design_passes(name, run, tmp_path):
     assert summary.verdict == "valid", (summary.anomalies[:2], missing, summary.error)
 
 
-@pytest.mark.slow
 def test_a_simulated_rival_that_must_wait_longer_than_its_timeout_gets_more_time(tmp_path):
     """With this seed, the first pause leaves each key with a lost holder."""
     usual = config("WaitingRivalWatches", "all", seed=53271)
@@ -47,7 +44,6 @@ def test_a_simulated_rival_that_must_wait_longer_than_its_timeout_gets_more_time
     assert summary.verdict == "valid", summary.reasons
 
 
-@pytest.mark.slow
 def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
     """This system keeps its tasks through a second boot."""
     usual = config("LeaderOnlyQueue", "restarts")
@@ -56,7 +52,6 @@ def test_the_tasks_of_the_capacity_probe_are_no_phantoms(tmp_path):
     assert testbeds.run(growing, tmp_path, has_report=False).summary.verdict == "valid"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "nodes", "seed", "test"),
     [

@@ -7,8 +7,6 @@ import pytest
 from tests.support.generated.cases import FULLEST, case, cases, is_forbidden
 from tests.support.generated.servers import outcome, run
 
-pytestmark = pytest.mark.slow
-
 CORRECT, OTHERS = cases()
 SUBTLE = [
     "lock, smallest: release VALID yes NONE",

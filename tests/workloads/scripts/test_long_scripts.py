@@ -6,8 +6,6 @@ from kingslayer.api.errors import UsageError
 from kingslayer.history.op import SCRIPT
 from tests.nemesis.test_walks import play
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("workload", ["lock", "election", "lease", "task-claim"])
 @pytest.mark.parametrize(("cycles", "nemesis"), [("all", ()), ("faults-under-load", ("pause",))])

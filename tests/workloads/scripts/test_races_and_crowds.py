@@ -13,8 +13,6 @@ from tests.support.generated.servers import WORKLOADS
 from tests.workloads.test_plain_services import FORMS
 from tests.workloads.test_plain_services import config as plain
 
-pytestmark = pytest.mark.slow
-
 
 def summary_of(config, store):
     return testbeds.run(config, store, has_report=False).summary

@@ -12,8 +12,6 @@ from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_EXPIRY, LOCK_LASTS, 
 from kingslayer.promises.standing import PromiseRun, PromiseState, standings, times_tested
 from tests.support.generated.servers import WORKLOADS
 
-pytestmark = pytest.mark.slow
-
 WRONG = wrong_servers()
 CORRECT = correct_servers()
 

@@ -13,8 +13,6 @@ from tests.support.generated.racy import BATCH, ReusesIds
 from tests.support.generated.servers import WORKLOADS, Generated, Holds, Tasks
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 LIMIT_S = 4
 LOCK = {"has": ["try_acquire", "extend", "owner_check"], "promises": ["named_grants"]}
 QUEUE = {"has": ["timeouts", "owner_check", "retries", "deadlines"], "redelivery_s": 1}

@@ -84,7 +84,6 @@ def run(tmp_path, monkeypatch):
     return run
 
 
-@pytest.mark.slow
 def test_a_queue_that_withholds_tasks_with_deadlines_is_invalid(run, monkeypatch):
     """A queue is invalid if it takes the seconds until the deadline for a date."""
     assert run(config("tokens"), deadline_s=600) == ("valid", set())
@@ -99,12 +98,10 @@ def test_a_queue_that_withholds_tasks_with_deadlines_is_invalid(run, monkeypatch
     [config("tokens"), replace(config("tokens"), system="memory", options={})],
     ids=["any task", "by name"],
 )
-@pytest.mark.slow
 def test_the_drain_waits_for_long_claims_that_were_left_open(run, run_config):
     assert run(run_config, timeout_s=100) == ("valid", set())
 
 
-@pytest.mark.slow
 def test_a_long_claim_that_never_expires_has_lost_its_task(run):
     assert run(config("tokens", "never expires"), timeout_s=30) == ("invalid", {"lost task"})
 

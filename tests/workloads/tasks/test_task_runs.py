@@ -20,8 +20,6 @@ from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 from tests.seeds import seed_count
 
-pytestmark = pytest.mark.slow
-
 FAULTS = ("partition", "pause", "kill")
 SEEDS_MAX = 20
 CORRECT_SEEDS = seed_count(8)

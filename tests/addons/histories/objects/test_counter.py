@@ -18,8 +18,6 @@ from tests.checkers.object_histories import is_explained, small_history, tries
 from tests.checkers.object_specs import CounterSpec, Try
 from tests.kernel_forms import FORMS, load
 
-pytestmark = pytest.mark.slow
-
 ANOMALIES = [
     (
         ["add 1 : [-]", "read 0 :    [-]"],

@@ -19,8 +19,6 @@ from tests.checkers.object_histories import small_history, tries
 from tests.checkers.object_specs import MutexSpec
 from tests.kernel_forms import FORMS, load
 
-pytestmark = pytest.mark.slow
-
 SPECS = {"mutex": MutexSpec(), "owner": MutexSpec(owned=True), "fenced": MutexSpec(owned=True, fenced=True)}
 _NAMES = {"mutex": "mutex", "owner": "owner-mutex", "fenced": "fenced-mutex"}
 

@@ -12,8 +12,6 @@ from tests.checkers.agreement import agree, agree_with_search, verdict_of
 from tests.checkers.drawn_history import draw
 from tests.checkers.object_specs import QueueSpec
 
-pytestmark = pytest.mark.slow
-
 _SPEC = QueueSpec()
 
 ANOMALIES = [

@@ -14,8 +14,6 @@ from tests.checkers.drawn_history import draw
 from tests.checkers.model_specs import PriorityQueueSpec
 from tests.checkers.object_specs import QueueSpec, StackSpec, UnorderedQueueSpec
 
-pytestmark = pytest.mark.slow
-
 SPECS = {"stack": StackSpec(), "priority-queue": PriorityQueueSpec(), "unordered-queue": UnorderedQueueSpec()}
 
 ANOMALIES = [

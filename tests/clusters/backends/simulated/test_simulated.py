@@ -26,7 +26,7 @@ from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.clusters.backends.simulated.storage import File
 from kingslayer.harness.run.signals.interrupt import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_collection")]
+pytestmark = pytest.mark.usefixtures("one_collection")
 
 ECHO = """
 import asyncio

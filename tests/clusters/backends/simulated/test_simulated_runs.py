@@ -16,10 +16,9 @@ import pytest
 from kingslayer.clusters.backends.simulated.storage import Storage
 from kingslayer.harness.cluster import testbeds
 from kingslayer.options.config import RunConfig
+from tests import inner
 from tests.source import ROOT
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 UNCOMPILED = """
 import sys
@@ -57,11 +56,11 @@ def test_a_seed_gives_the_same_history(tmp_path: Path) -> None:
 def test_the_first_seed_that_fails_is_shown(tmp_path: Path) -> None:
     words = "run memory --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1"
     options = ["--option", "bug=stale-reads", "--seeds", "20", "--store", str(tmp_path)]
-    found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
+    found = inner.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == 1, found.stderr
     assert "INVALID" in found.stdout
     assert "different anomalies" not in found.stderr
-    refused = subprocess.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
+    refused = inner.run([KINGSLAYER, "run", "etcd", "--seeds", "2"], capture_output=True, text=True, check=False)
     assert refused.returncode == 2
     assert "add --backend simulated" in refused.stderr
 
@@ -70,7 +69,7 @@ def test_seeds_that_cannot_be_judged_are_no_pass(tmp_path: Path) -> None:
     """The first of them is shown, with the reason."""
     words = "run memory --nodes 3 --nemesis none --time-limit 0.1 --workload lock --concurrency 1 --seed 1 --seeds 2"
     argv = [KINGSLAYER, *words.split(), "--option", "keys=2", "--store", str(tmp_path)]
-    found = subprocess.run(argv, capture_output=True, text=True, check=False)
+    found = inner.run(argv, capture_output=True, text=True, check=False)
     assert found.returncode == 4, found.stderr
     assert gives(found.stdout, "operations", "verdict")
 
@@ -91,7 +90,7 @@ def test_a_mistake_in_every_run_ends_a_search_soon(tmp_path: Path) -> None:
     """The user need not wait for all seeds to read the error."""
     words = "run lock_system:LockService --nodes 2 --workload lock --seeds 100"
     argv, folder = [KINGSLAYER, *words.split(), "--store", str(tmp_path)], ROOT / "examples/simulated_locks"
-    found = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    found = inner.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     assert found.returncode == 2
     assert gives(found.stderr, "one node", "--nodes 1")
     assert "10 of 100 seeds" not in found.stderr
@@ -114,7 +113,7 @@ def test_a_finding_that_does_not_repeat_is_no_pass(repeated: object, code: int, 
         f"    super().__init__('', {{'bug': 'stale-reads'}} if '--seeds' not in sys.argv else {repeated})"
     )
     words = "run moody:Moody --nodes 3 --nemesis none --time-limit 1 --rate 50 --seed 1 --seeds 1"
-    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    found = inner.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (found.returncode, bool(found.stdout)) == (code, code == 1)
     assert gives(found.stderr, *facts)
 
@@ -133,7 +132,7 @@ def test_a_failed_boot_names_the_mistake_of_the_program(body: str, facts, tmp_pa
     shutil.copy(ROOT / "examples/kv_system.py", tmp_path)
     (tmp_path / "kv_server.py").write_text(f"import time\nasync def simulated(*_): {body}")
     words = "run kv_system:Kv --nodes 1 --backend simulated --nemesis none"
-    found = subprocess.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
+    found = inner.run([KINGSLAYER, *words.split()], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (4, "")
     assert gives(" ".join(found.stderr.split()), *facts)
 
@@ -145,7 +144,7 @@ def test_a_crash_names_its_exception(tmp_path: Path) -> None:
     server.write_text(server.read_text().replace(".serve_forever()", ".start_serving(); await asyncio.sleep(1); typo"))
     words = "run lock_system:LockService --nodes 1 --workload lock --nemesis none --time-limit 2 --rate 20"
     argv = [KINGSLAYER, *words.split(), "--seed", "546973"]
-    found = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)
+    found = inner.run(argv, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert found.returncode == 1, found.stderr
     assert gives(" ".join(found.stdout.split()), "NameError", "'typo'", "lock_server.py")
 
@@ -158,7 +157,7 @@ def test_the_example_of_a_lock_server(faults: str, code: int, tmp_path: Path) ->
     (left := tmp_path / "kingslayer/runs/killed/nodes/n1").mkdir(parents=True)
     words = f"run lock_system:LockService --nodes 1 --workload lock --nemesis {faults} --rate 20 --seed 1"
     argv = [KINGSLAYER, *words.split(), "--time-limit", "10", "--interval", "1.5", "--store", str(tmp_path)]
-    found = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    found = inner.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     assert found.returncode == code, found.stdout + found.stderr
     assert ("double grant" in found.stdout) == bool(code)
     assert not left.exists()
@@ -169,7 +168,7 @@ def test_a_partition_while_a_node_joins(bug: str, code: int, tmp_path: Path) -> 
     """All faults are verified, and only a coordinator that elects the new node is accused."""
     words = f"run coordinator --backend simulated --nodes 4 --rate 20 --time-limit 30 --seed 1 --option bug={bug}"
     options = ["--nemesis", str(ROOT / "benchmarks/attacks/joiner-cut-off.toml"), "--store", str(tmp_path)]
-    found = subprocess.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
+    found = inner.run([KINGSLAYER, *words.split(), *options], capture_output=True, text=True, check=False)
     assert found.returncode == code, found.stdout + found.stderr
     assert "membership (3) and partition (3), all verified" in (tmp_path / "latest/report.html").read_text()
 

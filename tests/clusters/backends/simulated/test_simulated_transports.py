@@ -17,7 +17,7 @@ from kingslayer.clusters.backends.simulated.backend import SimulatedBackend
 from kingslayer.clusters.backends.simulated.loop import SimulatedLoop
 from kingslayer.harness.run.signals.interrupt import run
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_collection")]
+pytestmark = pytest.mark.usefixtures("one_collection")
 
 Talk = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[object]]
 InProgram = Callable[[Coroutine[Any, Any, Any]], Any]

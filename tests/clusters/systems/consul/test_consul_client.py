@@ -16,8 +16,6 @@ from kingslayer.harness.cluster.trial.relay import proxied
 from tests.support.local.local_node import LocalNode, opened
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def node(consul: LocalNode) -> LocalNode:

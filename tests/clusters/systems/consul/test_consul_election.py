@@ -20,8 +20,6 @@ from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TTL_S = 0.6
 
 

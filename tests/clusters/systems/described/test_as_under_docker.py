@@ -41,7 +41,7 @@ from tests.support.real.probe_image import IMAGES, compose_2, ensure_images
 from tests.support.real.waiting import until
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 needs_root = pytest.mark.skipif(os.getuid() != 0, reason="without root, netns nodes have one user")
 MACHINES = ["n1", "n2", "db"]
 

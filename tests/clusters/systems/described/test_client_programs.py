@@ -217,7 +217,6 @@ def test_a_slow_start_is_not_wasted(tmp_path):
     assert len((tmp_path / "pids").read_text().split()) == 1
 
 
-@pytest.mark.slow
 def test_a_program_dies_with_its_harness(tmp_path):
     """After kill -9 of the harness, a program that reads nothing any more is gone, too."""
     code = (

@@ -2,18 +2,18 @@
 
 import json
 import sqlite3
-import subprocess
 from contextlib import closing
 
 import pytest
 
 from kingslayer.clusters.packages.images import node_tag
+from tests import inner
 from tests.support.real.judged import COMMAND, latest
 from tests.support.real.ordinary_user import as_user, edit, new_system
 from tests.support.real.probe_image import compose_2
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.docker, pytest.mark.netns]
 
 RUN = ("run", "--nemesis=none", "--time-limit=4", "--rate=50", "--seed=1", "--json")
 SERVER = {
@@ -37,7 +37,7 @@ def composed(tmp_path, kind, keys="", *options, **services):
 
 
 def summary_of(folder, *words):
-    done = subprocess.run([COMMAND, *RUN, *words], cwd=folder, capture_output=True, text=True)
+    done = inner.run([COMMAND, *RUN, *words], cwd=folder, capture_output=True, text=True)
     assert done.stdout, done.stderr
     return json.loads(done.stdout)
 

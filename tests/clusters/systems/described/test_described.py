@@ -14,12 +14,13 @@ import pytest
 from kingslayer.clusters.systems.coordinator.system import Coordinator
 from kingslayer.clusters.systems.redis import Redis
 from kingslayer.harness.run.store import RunFolder
+from tests import inner
 from tests.clusters.packages.test_own_builds import static_etcd  # noqa: F401 (a fixture)
 from tests.source import ROOT
 from tests.support.real.inner_pytest import passed
 from tests.support.real.judged import COMMAND, judged, scheduled, verified
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 EXAMPLE = ROOT / "examples" / "described"
@@ -33,7 +34,7 @@ SPEAKS_ETCD = 'ready = "GET :2379/health"\n[client]\nspeaks = "etcd"\n'
 
 def kingslayer(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
     """Run the command in a folder."""
-    return subprocess.run([COMMAND, *words], cwd=folder, capture_output=True, text=True, timeout=250)
+    return inner.run([COMMAND, *words], cwd=folder, capture_output=True, text=True, timeout=250)
 
 
 def write(folder: Path, text: str) -> str:

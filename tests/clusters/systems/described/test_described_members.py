@@ -29,8 +29,6 @@ from tests.clusters.systems.described.described import NODES, described
 from tests.support.real.stand_in import ADMIN, CLIENT, NO_CAS
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 SERVER = f"""{CLIENT}{NO_CAS}
 [server]
 first = "sleep found"

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import subprocess
 
 import pytest
 
 from kingslayer.clusters.systems.etcd import Etcd
+from tests import inner
 from tests.clusters.systems.described.test_described import EXAMPLE, SMALL, SOAK, kingslayer, write
 from tests.repository.test_docs import blocks
 from tests.repository.test_samples import shows
@@ -17,7 +17,7 @@ from tests.support.real.own_cache import environment
 from tests.support.real.stand_in import ADMIN, BY_VALUE, BY_VERSION, LOG, NO_CAS, QUEUE, description
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 CALM = ("--nemesis", "none", *SMALL)
 
@@ -155,6 +155,6 @@ def test_pytest_shows_a_warning_about_the_description_once(tmp_path):
     path = write(tmp_path, description(BY_VERSION + refused))
     (tmp_path / "test_it.py").write_text("def test_one(cluster):\n    cluster.boot()\n\ntest_two = test_one\n")
     argv = [COMMAND.with_name("pytest"), "--cluster=1", "--cluster-backend=netns", "test_it.py"]
-    done = subprocess.run(argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True)
+    done = inner.run(argv, cwd=tmp_path, env=environment(tmp_path, path), capture_output=True, text=True)
     assert "2 passed" in done.stdout, done.stdout + done.stderr
     assert done.stderr.count("could not create a key") == 1

@@ -137,7 +137,6 @@ def test_values_are_data_in_a_command(tmp_path):
 
 
 @given(st.text())
-@pytest.mark.slow
 def test_any_text_is_put_in_unchanged(text):
     """A value is never taken for a template."""
     assert templates.fill('{"a":{key}}', {"key": text}) == f'{{"a":{text}}}'

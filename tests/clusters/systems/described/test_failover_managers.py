@@ -13,7 +13,7 @@ from tests.source import ROOT
 from tests.support.real.judged import judged, scheduled, verified
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 WITH_KEEPALIVED = pytest.mark.skipif(
     not (Path("/usr/sbin/keepalived").exists() or os.environ.get("CI")), reason="keepalived is not installed"
 )

@@ -5,7 +5,7 @@ import pytest
 from tests.support.real.judged import judged, latest
 from tests.support.real.ordinary_user import edit, new_system
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 RENEWS = """def renew(key, owner, ttl_ms):
     new = uuid.uuid4().hex

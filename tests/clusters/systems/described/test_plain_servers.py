@@ -7,7 +7,7 @@ import pytest
 from tests.source import ROOT
 from tests.support.real.judged import judged, latest, scheduled
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SERVER = '[server]\nstart = "python3 ./plain_server.py {ip} %s"\nready = 7000\n[client]\nport = 7000\n'
 REQUESTS = """

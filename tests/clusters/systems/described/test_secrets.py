@@ -7,7 +7,7 @@ import pytest
 from tests.support.real.ordinary_user import as_user, edit, new_system
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SECRET = "MadeUp4711"
 LEAKS = """

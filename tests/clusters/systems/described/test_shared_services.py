@@ -17,7 +17,7 @@ from tests.support.real.judged import judged, latest, scheduled, verified
 from tests.support.real.web_containers import IMAGE, ensure_image
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 PROGRAMS = postgres.programs()
 WITH_POSTGRES = pytest.mark.skipif(PROGRAMS is None, reason="PostgreSQL is not installed")

@@ -11,7 +11,7 @@ from tests.source import ROOT
 from tests.support.real.judged import judged, latest, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 SOAK = pytest.mark.soak
 
 SMALL = ("--backend=netns", "--nodes=1", "--seed=1", "--rate=100", "--concurrency=8")

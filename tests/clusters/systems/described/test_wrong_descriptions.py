@@ -5,10 +5,11 @@ import sys
 
 import pytest
 
+from tests import inner
 from tests.support.real.judged import COMMAND
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 IMPATIENT = """
 from kingslayer.clusters.systems.described import first_calls
@@ -21,7 +22,7 @@ raise SystemExit(main())
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
     parent = tmp_path_factory.mktemp("wrong")
-    subprocess.run([COMMAND, "new", "system", "db", "--toml"], cwd=parent, check=True)
+    inner.run([COMMAND, "new", "system", "db", "--toml"], cwd=parent, check=True)
     return parent / "db"
 
 

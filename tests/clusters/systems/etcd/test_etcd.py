@@ -22,7 +22,7 @@ from tests.support.real.waiting import until
 from tests.versions import KEPT
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real]
+pytestmark = pytest.mark.real
 
 PATIENCE_S = 30.0
 

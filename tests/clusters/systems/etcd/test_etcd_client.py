@@ -12,8 +12,6 @@ from kingslayer.harness.cluster.trial import lost_messages
 from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS, behind_proxy
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def node(etcd: LocalNode) -> LocalNode:

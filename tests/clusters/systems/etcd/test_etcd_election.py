@@ -21,8 +21,6 @@ from tests.clusters.systems.etcd.test_etcd_lock import started
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 LONG_S = 60.0
 
 

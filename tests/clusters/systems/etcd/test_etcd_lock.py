@@ -24,8 +24,6 @@ from tests.direct import DIRECT
 from tests.support.local.local_node import LocalNode, booted
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 VARIETIES = ("native", "recipe")
 NOBODYS = Grant(key="warm", id={"lease": 1, "key": "warm"}, token=1)
 

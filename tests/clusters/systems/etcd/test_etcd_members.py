@@ -22,8 +22,6 @@ from tests.clusters.systems.etcd.test_etcd_lock import started
 from tests.support.local.local_etcd import ask
 from tests.support.local.local_node import LocalNode, booted
 
-pytestmark = pytest.mark.slow
-
 ELSEWHERE = "127.0.0.99"
 """An address without an etcd."""
 

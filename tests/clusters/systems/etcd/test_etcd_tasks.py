@@ -21,8 +21,6 @@ from tests.support.local.local_etcd import ask, version
 from tests.support.local.local_node import LocalNode
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 LONG_S = 60.0
 ODD = ("odd",)
 """A capability that no other worker has, so that only this test claims the task."""

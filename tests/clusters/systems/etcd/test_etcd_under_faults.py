@@ -10,7 +10,7 @@ from tests.support.real.judged import judged
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("family", ["partition", "pause", "clock"])
+@pytest.mark.parametrize("family", [pytest.param("partition", marks=pytest.mark.smoke), "pause", "clock"])
 def test_etcd_is_valid_under_a_verified_fault(tmp_path, family):
     """The fault happens, and the verdict rests on checks that passed."""
     backend = next((name for name in ("netns", "docker") if unavailable(name) is None), None)

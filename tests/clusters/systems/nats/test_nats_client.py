@@ -16,8 +16,6 @@ from kingslayer.clusters.systems.nats.register import NatsRegister
 from tests.support.local.local_node import LocalNode, opened
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def node(nats: LocalNode) -> LocalNode:

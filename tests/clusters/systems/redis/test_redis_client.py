@@ -22,8 +22,6 @@ from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import DirectRedis
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def node(redis: LocalNode) -> LocalNode:

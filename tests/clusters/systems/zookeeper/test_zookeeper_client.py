@@ -18,8 +18,6 @@ from tests.support.local.local_node import LocalNode, opened
 from tests.support.local.registers import REGISTERS, behind_proxy, zookeeper_arrivals
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def node(zookeeper: LocalNode) -> LocalNode:

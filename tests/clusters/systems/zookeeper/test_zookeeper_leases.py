@@ -16,8 +16,6 @@ from kingslayer.clusters.systems.zookeeper.system import CLIENT_PORT
 from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 
-pytestmark = pytest.mark.slow
-
 TTL_S = 1.0
 
 

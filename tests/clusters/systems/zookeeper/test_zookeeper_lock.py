@@ -18,8 +18,6 @@ from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 TTL_S = 1.0
 
 

@@ -24,8 +24,6 @@ from kingslayer.harness.cluster.trial.relay import Proxy
 from tests.support.local.local_node import LocalNode, open_patiently
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 PATIENCE_S = 10.0
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 import tomllib
 from pathlib import Path
@@ -31,9 +30,8 @@ from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.nemesis.schedule.run_plan import plan_run
 from kingslayer.options.config import RunConfig, Step, When
 from kingslayer.text import progress
+from tests import inner
 from tests.wording import gives
-
-pytestmark = pytest.mark.slow
 
 CONFIG = RunConfig(system="memory", workload="lock", nemesis=("partition", "pause", "kill", "clock"), time_limit_s=90)
 MIXED = Case(replace(CONFIG, nemesis=()), plan_run(CONFIG).steps)
@@ -231,7 +229,7 @@ def test_a_mixed_run_becomes_a_test_that_fails_only_with_the_bug(stored, tmp_pat
     assert [each.split()[0] for each in found.faults] == ["partition"]
     assert found.bug.faults == ("partition",)
     (tmp_path / "fixed.case.toml").write_text(found.test.read_text().replace('bug = "split-brain"', ""))
-    done = subprocess.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
+    done = inner.run([sys.executable, "-m", "pytest"], cwd=tmp_path, capture_output=True, text=True)
     assert "1 failed, 1 passed" in done.stdout, done.stdout
 
 

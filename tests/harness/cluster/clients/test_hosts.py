@@ -20,8 +20,6 @@ from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 from kingslayer.options.config import RunConfig
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 HELPERS = Path(__file__).parents[2]
 CONFIG = RunConfig(system="hosted_system:Hosted")
 

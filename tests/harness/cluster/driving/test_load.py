@@ -11,8 +11,6 @@ from kingslayer.harness.cluster.driving import load
 from kingslayer.options.config import ADAPTABLE, RunConfig
 from tests.support.simulated.heavy import Weight, adapting
 
-pytestmark = pytest.mark.slow
-
 
 class _Client:
     def __init__(self, facet, weight):

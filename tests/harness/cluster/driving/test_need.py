@@ -43,7 +43,6 @@ def test_probes_are_never_more_than_the_load():
     assert [probe_rate(rate, only_probes=True) for rate in (2, 20, 200)] == [2, 5, 5]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stops", [True, False], ids=["stopped", "slowed"])
 def test_waiting_clients_sleep_and_all_go_on_at_once(tmp_path, monkeypatch, stops):
     begin_s, end_s, clients = 2.0, 6.1, 30
@@ -68,7 +67,6 @@ def test_waiting_clients_sleep_and_all_go_on_at_once(tmp_path, monkeypatch, stop
     assert resumed >= {*range(clients)}
 
 
-@pytest.mark.slow
 def test_waiting_for_scripts_buys_no_load_unless_the_user_has_set_the_rate(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery, "is_virtual", lambda _: False)  # the load adapts only in real time
     monkeypatch.setattr(recovery, "slowdown", lambda: 1.0)

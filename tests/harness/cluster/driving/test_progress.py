@@ -12,8 +12,6 @@ from kingslayer.harness.cluster.workload_subject import WorkloadSubject
 from kingslayer.nemesis.families.pause import Pause
 from tests.support.simulated.heavy import adapting
 
-pytestmark = pytest.mark.slow
-
 
 def fault(kind="kill", at=1, lasts=0.5, params='target = "all"'):
     """Return one fault in the schedule language."""

@@ -16,8 +16,6 @@ from tests.harness.plain_services import FORMS, Plain, Row
 from tests.wording import gives
 from tests.workloads.test_plain_services import config
 
-pytestmark = pytest.mark.slow
-
 FAULTS = '[[fault]]\nkind = "pause"\nat = 10\nlasts = 1\nparams = { target = "one", nodes = ["n2"] }\n'
 BROKEN_S = 10.5
 ERROR = Indefinite("500")

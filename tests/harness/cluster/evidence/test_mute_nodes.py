@@ -18,8 +18,6 @@ from kingslayer.harness.cluster.evidence import recovery
 from kingslayer.options.config import RunConfig
 from tests.harness import virtual_runs
 
-pytestmark = pytest.mark.slow
-
 FAULTS = '[[fault]]\nkind = "pause"\nat = 1\nlasts = 0.2\nparams = { target = "one", nodes = ["n3"] }\n'
 TWO_KILLS = """
 [scenario]

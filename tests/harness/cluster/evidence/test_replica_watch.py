@@ -12,8 +12,6 @@ from kingslayer.reports.applied import applied
 from tests.harness.cluster.driving import test_progress
 from tests.harness.cluster.driving.test_progress import fault, kinds
 
-pytestmark = pytest.mark.slow
-
 run = partial(test_progress.run, module="replica_systems", nodes=3)
 LONG_KILL = fault(lasts=14, params='target = "one", nodes = ["n3"]')
 IDLE = fault("idle", lasts=2, params="")

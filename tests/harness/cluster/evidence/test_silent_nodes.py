@@ -25,8 +25,6 @@ from tests import virtual_time
 from tests.harness import virtual_runs
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 NAMES = ["n1", "n2", "n3"]
 PATIENCE_S = 30.0
 

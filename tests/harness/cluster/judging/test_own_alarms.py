@@ -14,7 +14,7 @@ from tests.support.real import alarming_server
 from tests.support.real.judged import judged, latest, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 TROUBLE = f"""
 import os, signal

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
 
 from kingslayer.api.errors import ContractError, UsageError
+from tests import inner
 from tests.clusters.systems.described.test_described import kingslayer, write
 from tests.support.real.judged import COMMAND, judged, scheduled
 from tests.wording import gives
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 SERVER = """
 import os, sys, threading
@@ -123,7 +123,7 @@ def test_the_suite_fails_once_for_a_wrong_set_up(start, jobs, fact, tmp_path):
 def only_failure(folder: Path, *words: str) -> str:
     """Return the output of a suite that must stop after its first test."""
     argv = [COMMAND.with_name("pytest"), *words, "--junitxml=out.xml"]
-    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=200)
+    done = inner.run(argv, cwd=folder, capture_output=True, text=True, timeout=200)
     counts = ElementTree.parse(folder / "out.xml").find("testsuite").attrib
     assert (done.returncode, counts["tests"], counts["failures"]) == (1, "1", "1"), done.stdout
     return done.stdout

@@ -18,8 +18,6 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.history.op import NEMESIS
 from tests.wording import gives
 
-pytestmark = pytest.mark.slow
-
 SOON_S = 20.0
 """Far more than anything here takes on a busy machine, and less than what it would take if it were not stopped."""
 

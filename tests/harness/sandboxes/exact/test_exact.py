@@ -32,8 +32,6 @@ from kingslayer.harness.sandboxes.sandbox import SandboxJob
 from kingslayer.history.op import Op
 from kingslayer.options.config import RunConfig, RunRecord, pytest_words
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path, monkeypatch):

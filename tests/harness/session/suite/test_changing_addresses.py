@@ -10,7 +10,7 @@ from kingslayer.harness.session.suite.plan import SuiteOptions, plan_suite
 from kingslayer.harness.session.suite.scope import CHANGING_ADDRESSES, scope_of
 from tests.support.generated.replicated import FOLDER
 
-pytestmark = [pytest.mark.slow, pytest.mark.netns]
+pytestmark = pytest.mark.netns
 
 OF_NAMES = {"dns", "move"}
 

@@ -4,7 +4,7 @@ import pytest
 
 from benchmarks.generated.controls import CONTROLS, play
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 
 def test_a_correct_server_is_hit_at_each_site_and_passes(tmp_path):
@@ -18,7 +18,6 @@ def test_a_correct_server_is_hit_at_each_site_and_passes(tmp_path):
     assert len(summary.faults) <= len(summary.sites) + 5
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_no_further_kill_cures_a_server_that_hangs_after_a_crash(tmp_path):
     """The server hangs only in the first start after the crash."""

@@ -10,7 +10,7 @@ from tests.source import ROOT
 from tests.support.real.inner_pytest import passed, run_pytest
 from tests.support.real.judged import judged, latest, verified
 
-pytestmark = [pytest.mark.slow, pytest.mark.real, pytest.mark.netns]
+pytestmark = [pytest.mark.real, pytest.mark.netns]
 
 OPTIONS = ("--cluster-system=plain.toml", "--cluster-backend=netns", "--cluster-seed=1", "--cluster-rate=50")
 WORKLOADS = {"tasks": "task-claim", "queue": "queue", "lock": "lock", "leases": "lease", "election": "election"}

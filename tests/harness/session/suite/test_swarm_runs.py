@@ -28,8 +28,6 @@ from kingslayer.nemesis.scenarios import shipped
 from kingslayer.options.config import RunConfig
 from tests.harness.session.planned import swarm_runs
 
-pytestmark = pytest.mark.slow
-
 PRINTS_THE_PLAN = """
 import msgspec
 from kingslayer.harness.plugin.further_seeds import FurtherSeeds
