@@ -12,7 +12,7 @@ from tests.support.real.user_projects import DECLARING, PROJECTS, WITH_KNOWN_BUG
 
 pytestmark = [pytest.mark.soak, pytest.mark.docker, pytest.mark.netns]
 
-RELEASES = {"0.9.0": "e1477b72", "0.10.0": "deba26af"}
+RELEASES = {"0.10.0": "deba26af", "0.11.0": "9db09674"}
 TRIAGES_MAX = 5
 
 
