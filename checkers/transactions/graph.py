@@ -6,12 +6,14 @@ a transaction ended, and the readers of some versions.
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from copy import copy
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+# Never import networkx inside a check. The time limit may interrupt the import, and each later check of the process
+# would then crash on the half-loaded library. This module loads when a checker that needs a graph is created.
+import networkx as nx
 import numpy as np
 
 from kingslayer.checkers._kernels.components import connect
@@ -232,32 +234,15 @@ def _short_cycle(source: Numbers, target: Numbers, rows: Numbers, kind: Numbers)
         kind: the kind of each edge, by its number.
     """
     edges = list(zip(source.tolist(), target.tolist(), rows.tolist(), strict=True))
-    rows_by_tail: dict[int, dict[int, int]] = defaultdict(dict)
+    graph = nx.DiGraph()
     # Of several edges between two nodes, the last one added remains: the edge of the simplest kind.
     for tail, head, row in sorted(edges, key=lambda edge: -int(kind[edge[2]])):
-        rows_by_tail[tail][head] = row
+        graph.add_edge(tail, head, row=row)
 
     # An edge and the shortest path back from its head to its tail form a cycle.
     sampled_edges = edges[:: max(1, len(edges) // TRIES_MAX)]
-    nodes = min((_shortest_path(rows_by_tail, head, tail) for tail, head, _ in sampled_edges), key=len)
-    return [rows_by_tail[tail][head] for tail, head in pairwise([nodes[-1], *nodes])]
-
-
-def _shortest_path(successors: Mapping[int, Iterable[int]], start: int, end: int) -> list[int]:
-    """Return the nodes of a shortest path within a strongly connected component."""
-    previous = {start: start}
-    waiting = deque([start])
-    while end not in previous:
-        node = waiting.popleft()
-        for successor in successors[node]:
-            if successor not in previous:
-                previous[successor] = node
-                waiting.append(successor)
-
-    path = [end]
-    while path[-1] != start:
-        path.append(previous[path[-1]])
-    return path[::-1]
+    nodes = min((nx.shortest_path(graph, head, tail) for tail, head, _ in sampled_edges), key=len)
+    return [graph.edges[edge]["row"] for edge in pairwise([nodes[-1], *nodes])]
 
 
 __all__ = ["CycleEdge", "Dag", "Graph", "components", "table"]

@@ -28,7 +28,7 @@ SITE: Final = "/opt/site"
 ENVIRONMENT: Final = "PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 OPENBLAS_NUM_THREADS=1"
 LIBRARIES: Final = "/usr/lib/x86_64-linux-gnu"
 DISTRIBUTIONS: Final = (
-    "click", "cloudpickle", "docker", "grpcio", "jinja2", "kazoo", "msgspec", "nats-py", "numpy", "pyyaml",
+    "click", "cloudpickle", "docker", "grpcio", "jinja2", "kazoo", "msgspec", "nats-py", "networkx", "numpy", "pyyaml",
     "redis",
 )  # fmt: skip
 """What the guest's kingslayer may import, as far as it is installed here."""
