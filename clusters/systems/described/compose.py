@@ -25,10 +25,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from graphlib import TopologicalSorter
-from itertools import product
+from itertools import chain, product
 from pathlib import PurePath
 from typing import Any, Final
+
+import networkx as nx
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.nodes import Node
@@ -175,12 +176,16 @@ class ComposeFile:
 
     def waves(self) -> Iterator[Sequence[str]]:
         """Yield the services that are nodes, each group after the nodes that it depends on."""
-        graph = {name: self._with_dependencies([name]) & self.services.keys() - {name} for name in self.services}
-        order = TopologicalSorter(graph)
-        order.prepare()
-        while wave := order.get_ready():
-            yield wave
-            order.done(*wave)
+        return self._in_waves([*self.services])
+
+    def _in_waves(self, names: Sequence[str]) -> Iterator[Sequence[str]]:
+        """Yield these services in groups, each after those among them that it depends on, also indirectly."""
+        graph = nx.DiGraph()
+        graph.add_nodes_from(names)
+        for name in names:
+            dependencies = self._with_dependencies([name]).intersection(names) - {name}
+            graph.add_edges_from((dependency, name) for dependency in dependencies)
+        yield from nx.topological_generations(graph)
 
     def _why_impossible(self, name: str) -> str:
         """Return why a service cannot run on a machine of its own; "" if it can."""
@@ -209,8 +214,7 @@ class ComposeFile:
         self.before: list[str] = []
         self.after: list[str] = []
 
-        graph = {name: sorted(self._with_dependencies([name]) & non_nodes - {name}) for name in sorted(non_nodes)}
-        for name in TopologicalSorter(graph).static_order():
+        for name in chain.from_iterable(self._in_waves(sorted(non_nodes))):
             depends_on_node = not self._with_dependencies([name]).isdisjoint(self.services)
             if re.fullmatch(r"n\d+", name):
                 raise UsageError(f"{self.where}: {name} has the name of a node", "list it under `services` in [server]")
@@ -254,15 +258,15 @@ class ComposeFile:
 
     def _with_dependencies(self, names: Iterable[str]) -> set[str]:
         """Return these services and their transitive dependencies."""
-        closure = [name for name in names if name in self._definitions]
-        for dependent in closure:  # the list grows while it is read
-            if dependent in self.replaced:  # its table replaces its `depends_on` too
-                continue
-            for name in _needs(self._definitions[dependent]):
-                may_run = name in self._definitions and name not in self.left_out
-                if may_run and name not in closure:
-                    closure.append(name)
-        return set(closure)
+        may_run = self._definitions.keys() - self.left_out
+        graph = nx.DiGraph()
+        graph.add_nodes_from(self._definitions)
+        for dependent, service in self._definitions.items():
+            if dependent not in self.replaced:  # its table replaces its `depends_on` too
+                graph.add_edges_from((dependent, name) for name in _needs(service) if name in may_run)
+
+        defined = [name for name in names if name in self._definitions]
+        return set(chain.from_iterable(nx.bfs_layers(graph, defined)))
 
     def replicas(self, name: str) -> int:
         """Return how many containers a service has."""

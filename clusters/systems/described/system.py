@@ -766,7 +766,7 @@ class DescribedSystem:
 
     @cached_property
     def _compose(self) -> ComposeFile:
-        from kingslayer.clusters.systems.described.compose import ComposeFile  # late: it loads YAML
+        from kingslayer.clusters.systems.described.compose import ComposeFile  # late: it loads YAML and networkx
 
         return ComposeFile(self.description)
 

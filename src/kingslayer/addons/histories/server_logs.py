@@ -141,12 +141,15 @@ class _Terms:
 
     def _cluster(self, key: str | None, server: str, without: set[str]) -> set[str]:
         """Return the servers that log lines link to `server`, also indirectly, but not through `without`."""
-        reached = set[str]()
-        frontier = {server}
-        while frontier:
-            reached |= frontier
-            frontier = {other for server in frontier for other in self.servers[key, server]} - reached - without
-        return reached
+        import networkx as nx  # slow to import, and only logs with two leaders in one term need it
+
+        links = nx.Graph()
+        links.add_node(server)
+        for (group, name), others in self.servers.items():
+            if group == key:
+                links.add_edges_from((name, other) for other in others)
+        links.remove_nodes_from(without - {server})
+        return set(nx.node_connected_component(links, server))
 
 
 def status_event(index: int, time_ns: int, path: str, found: Elected) -> Op:

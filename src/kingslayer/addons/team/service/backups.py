@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Sequence
-from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
@@ -244,6 +243,8 @@ def _lines(data: bytes, name: str) -> list[_Line]:
 
 def _tasks(lines: Sequence[_Line], name: str) -> list[tuple[Card, _Line]]:
     """Return the tasks, each after those that it waits for."""
+    import networkx as nx  # slow to import, and an export does not need it
+
     tasks = [(decode(f"a task of {name}", line.task, Card), line) for line in lines if line.task is not None]
 
     # A repeated id or a repeated number leaves fewer different numbers than tasks.
@@ -251,8 +252,11 @@ def _tasks(lines: Sequence[_Line], name: str) -> list[tuple[Card, _Line]]:
     if len({*numbers.values()}) < len(tasks) or min(numbers.values(), default=1) < 1:
         raise UsageError(f"two tasks in {name} have the same id or number", _HINT)
     by_id = {card.id: (card, line) for card, line in tasks}
-    graph = {card.id: () if card.state == "completed" else card.after for card, _ in tasks}
-    try:
-        return [by_id[task] for task in TopologicalSorter(graph).static_order() if task in by_id]
-    except CycleError as error:
-        raise UsageError(f"the tasks {', '.join(error.args[1][1:])} in {name} form a dependency cycle", _HINT) from None
+
+    graph = nx.DiGraph()
+    graph.add_nodes_from(by_id)
+    graph.add_edges_from((awaited, card.id) for card, _ in tasks if card.state != "completed" for awaited in card.after)
+    if not nx.is_directed_acyclic_graph(graph):
+        cycle = ", ".join(waiter for _, waiter in nx.find_cycle(graph))
+        raise UsageError(f"the tasks {cycle} in {name} form a dependency cycle", _HINT)
+    return [by_id[task] for task in nx.topological_sort(graph) if task in by_id]

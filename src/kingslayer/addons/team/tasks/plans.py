@@ -18,14 +18,19 @@ class _Task(Protocol):
 
 def reachable(edges: Mapping[str, Iterable[str]], starts: Iterable[str]) -> dict[str, str]:
     """Return each task that a path of edges leads to, with the start of such a path."""
+    starts = [start for start in starts if start in edges]
+    if not starts:
+        return {}
+
+    import networkx as nx  # slow to import, and most commands of an agent have no path to follow
+
+    graph = nx.from_dict_of_lists(edges, create_using=nx.DiGraph)
     found: dict[str, str] = {}
-    pending = [(start, start) for start in starts]
-    while pending:
-        name, start = pending.pop()
-        for other in edges.get(name, ()):
-            if other not in found:
-                found[other] = start
-                pending.append((other, start))
+    for start in reversed(starts):
+        followed = [*nx.edge_dfs(graph, start)]
+        for _, name in followed:
+            found.setdefault(name, start)
+        graph.remove_edges_from(followed)  # so that the time is linear, however many starts share a path
     return found
 
 
