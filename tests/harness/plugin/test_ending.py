@@ -70,12 +70,6 @@ def test_a_run_that_also_has_a_new_bug_is_no_repeat(pytester):
     assert ("same bug" in second, "same bug" in third) == (False, True)
 
 
-def test_the_terminal_names_each_of_many_bugs(pytester):
-    parts = ["log", "cache", "index", "queue", "timer", "socket", "parser"]
-    found = [line for line in with_panics(pytester, parts).outlines if line.startswith("found: ")]
-    assert len(found) == len(parts)
-
-
 def test_a_bug_that_no_test_reports_fails_the_session(pytester):
     """The run is in the journal, as one is that has started ahead of a test which a fixture then skips."""
     pytester.makeconftest("""

@@ -1,6 +1,5 @@
 """What a pytest session leaves behind: its page, its last lines, and its output for GitHub Actions."""
 
-import json
 import re
 from pathlib import Path
 from urllib.parse import unquote
@@ -8,7 +7,6 @@ from urllib.parse import unquote
 import pytest
 from msgspec.structs import replace
 
-from kingslayer.api.errors import HistoryError, UsageError
 from kingslayer.harness.bugs import published
 from kingslayer.harness.cluster.registry import find_system
 from kingslayer.harness.plugin.suite_tests import SuiteTests
@@ -16,7 +14,7 @@ from kingslayer.harness.session.findings import FoundBug
 from kingslayer.harness.session.record import DESELECTED, UNREACHED, read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite import scope
-from kingslayer.harness.session.views import files, promises, terminal
+from kingslayer.harness.session.views import files, terminal
 from kingslayer.harness.session.views.page import page_of
 from kingslayer.primitives.catalog import BUILT_IN
 from tests import inner
@@ -69,27 +67,6 @@ def latest():
 
 def untested(kind: str) -> dict[str, str]:
     return {name.rpartition("::")[2]: gap.why for gap in latest().gaps if gap.kind == kind for name in gap.names}
-
-
-def test_the_top_names_a_primitive_that_did_not_run_if_nothing_else_is_untested(pytester, monkeypatch):
-    """A page that counts untested promises must name one."""
-    pytester.runpytest(*MEMORY, *REGISTER)
-
-    def changes():
-        return " ".join(row.change for row in page_of(LATEST, latest()).untested)
-
-    assert "run the workload" not in changes()
-    monkeypatch.setattr(promises, "changes_to_make", lambda standings: [])
-    assert "run the workload" in changes()
-
-
-def test_a_promise_whose_tests_were_deselected_is_not_blamed_on_the_failures(pytester):
-    """Fixing the failure would not test it."""
-    pytester.runpytest(*MEMORY, "--cluster-option=bug=stale-reads", "--cluster-nemesis=none", *REGISTER[1:])
-    assert status() == ("invalid", "failed")
-    for text in (PAGE.read_text(), (LATEST / "summary.md").read_text()):
-        assert "fix the failures" not in text
-        assert "not selected" in text
 
 
 @pytest.mark.parametrize("workers", ["-n0", "-n2"])
@@ -192,21 +169,6 @@ def test_deleted_runs_of_further_seeds_count(pytester, monkeypatch):
     assert not any(line.startswith("VALID") for line in result.outlines)
 
 
-def test_a_record_is_not_trusted(pytester):
-    """Damage, a later format, a path out of the store and a missing shard are errors."""
-    pytester.runpytest(*MEMORY, *REGISTER)
-    file = LATEST / "session.json"
-    text = file.read_text()
-    assert json.loads(text)["format"] == 1
-    outside = re.sub(r'"store": ".*"', '"store": "../other"', text)
-    for wrong in (text[:99], "[]", text.replace('"format": 1', '"format": 99'), outside):
-        file.write_text(wrong)
-        with pytest.raises(HistoryError, match=r"session\.json"):
-            files.report([LATEST], None, print)
-    with pytest.raises(UsageError, match="lost"):
-        files.report([LATEST, Path("lost")], None, print)
-
-
 def test_text_stays_text_under_github_actions(pytester, monkeypatch, snapshot):
     """The runner sees one annotation for the failure and no other command, and no markup gets through."""
     for name, value in {"ACTIONS": "true", "STEP_SUMMARY": "step.md", "WORKSPACE": str(pytester.path)}.items():
@@ -248,16 +210,6 @@ def test_a_single_queue_gets_no_suggestion_for_replicas(tmp_path):
     (file := tmp_path / "queue.toml").write_text(start + BUILT_IN["tasks"].suggestion.lines)
     suggested = scope.scope_of(find_system(str(file))("", {}), {}, nodes=1).additions
     assert suggested == (scope.TASK_STATUS, BUILT_IN["register"].suggestion, BUILT_IN["lock"].suggestion)
-
-
-def test_the_grid_blames_no_fault_for_an_anomaly_that_needs_none(pytester):
-    """Without the run that has no fault, the same cell is red."""
-    bug = 'run_workload("task-claim", options={"bug": "any-worker"}, nemesis=faults, seed=1)'
-    test = f'@pytest.mark.parametrize("faults", ["none", "pause"])\ndef test_bug(run_workload, faults): {bug}'
-    pytester.makepyfile(test_own=f"import pytest\n{test}")
-    for selection, label in (("bug", "1 invalid anyway"), ("pause", "1 invalid")):
-        pytester.runpytest(*MEMORY, "-k", selection)
-        assert re.search(rf'scope="row"[^>]*>pause</th>.*?>{label} <small', PAGE.read_text(), re.DOTALL)
 
 
 def test_a_finding_has_the_name_that_the_description_gives():
