@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import itertools
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
-from random import Random
 from types import SimpleNamespace
 
 import pytest
+from hypothesis import note, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 from kingslayer import Task, UsageError
 from kingslayer.api.facets import Compare, Put
@@ -20,21 +22,23 @@ from kingslayer.workloads.requests.base import Memory, Sent
 from kingslayer.workloads.requests.data import LogRequests
 
 KEYS = ("a", "b")
+EXPERIMENTS = settings(max_examples=max(8, settings().max_examples // 4), stateful_step_count=12)
+"""Each example is a whole simulated run."""
 
 
-def register(client, random, number, grants):
-    key = random.choice([*KEYS, 0])
+def register(client, choose, number, grants):
+    key = choose([*KEYS, 0])
     return [partial(client.read, key), partial(client.write, key, number % 3), partial(client.cas, key, number % 3, 1)]
 
 
-def lock(client, random, number, grants):
-    take = partial(random.choice([client.acquire, client.try_acquire]), random.choice(KEYS), random.choice([1, 3, 600]))
+def lock(client, choose, number, grants):
+    take = partial(choose([client.try_acquire, client.acquire]), choose(KEYS), choose([1, 3, 600]))
     reports = [client.release, client.is_held, partial(client.extend, ttl_s=3)]
-    return [lambda: grants.append(take().value), *(partial(report, grant) for report in reports for grant in grants)]
+    return [take, *(partial(report, grant) for report in reports for grant in grants)]
 
 
-def lease(client, random, number, grants):
-    requests = [lambda: grants.append(client.grant(random.choice([2, 600])).value)]
+def lease(client, choose, number, grants):
+    requests = [partial(client.grant, choose([2, 600]))]
     for grant in grants:
         key = f"k{grant.id}"
         requests += [partial(client.keep_alive, grant), partial(client.revoke, grant)]
@@ -42,20 +46,74 @@ def lease(client, random, number, grants):
     return requests
 
 
-def tasks(client, random, number, grants):
-    task = Task(f"task{number}", timeout_s=random.choice([1, 600]), retries_max=2)
+def tasks(client, choose, number, grants):
+    task = Task(f"task{number}", timeout_s=choose([1, 600]), retries_max=2)
     reports = [
         partial(report, grant) for report in (client.complete, client.fail, client.heartbeat) for grant in grants
     ]
-    return [partial(client.submit, task), lambda: grants.append(client.claim("w").value), *reports]
+    return [partial(client.submit, task), partial(client.claim, "w"), *reports]
 
 
-def watch(client, random, number, grants):
-    key = random.choice([*KEYS, "a/1"])
+def watch(client, choose, number, grants):
+    key = choose([*KEYS, "a/1"])
     return [partial(client.put, key, number), partial(client.delete, key), partial(client.watch, key, 1, 0.3)]
 
 
 REQUESTS = {"register": register, "lock": lock, "lease": lease, "task-claim": tasks, "watch": watch}
+GRANTING = ("acquire", "try_acquire", "grant", "claim")
+nodes = st.sampled_from(["n1", "n2", "n3"])
+
+
+def steps_of(simulated, workload):
+    """Return a state machine whose rules are the steps of one experiment. The end of its block judges the run."""
+    # A claim whose answer is lost would keep its task for longer than a run can wait.
+    faults = ["clock"] if workload == "task-claim" else ["clock", "kill", "pause", "partition"]
+
+    class Steps(RuleBasedStateMachine):
+        def __init__(self):
+            super().__init__()
+            self.block = ExitStack()
+            self.numbers = itertools.count(1)
+
+        @initialize(seed=st.integers(0, 1000), has_load=st.booleans())
+        def begin(self, seed, has_load):
+            self.run = self.block.enter_context(simulated(workload, seed=seed, load=has_load))
+            self.clients = {node: self.run.client(node) for node in self.run.nodes}
+            self.grants = {node: [] for node in self.run.nodes}
+
+        @rule(fault=st.sampled_from(faults), node=nodes, data=st.data())
+        def change_the_fault(self, fault, node, data):
+            self.run.heal()
+            getattr(self.run, fault)(node)
+            self.send(data)
+
+        @rule(seconds=st.floats(0, 3), data=st.data())
+        def sleep(self, seconds, data):
+            self.run.sleep(seconds)
+            self.send(data)
+
+        @rule(data=st.data())
+        def send(self, data):
+            """Send some requests. The other rules do so too, because Hypothesis may disable any rule in an example."""
+            for node in data.draw(st.lists(nodes, min_size=1, max_size=8), label="clients"):
+                self._send_one(node, data)
+
+        def _send_one(self, node, data):
+            def choose(options):
+                return options[data.draw(st.integers(0, len(options) - 1))]
+
+            request = choose(REQUESTS[workload](self.clients[node], choose, next(self.numbers), self.grants[node]))
+            name = request.func.__name__
+            note(f"{node}: {name}{request.args}")
+            with suppress(UsageError, AssertionError):  # a request that fails has no value
+                answer = request()
+                if name in GRANTING and answer.value:
+                    self.grants[node].append(answer.value)
+
+        def teardown(self):
+            self.block.close()
+
+    return Steps
 
 
 @pytest.fixture
@@ -64,27 +122,9 @@ def simulated(request, tmp_path):
     return partial(runner.experiment, system="coordinator", backend="simulated", nodes=3)
 
 
-@pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("workload", REQUESTS)
-def test_random_steps_are_valid(simulated, workload, seed):
-    random = Random(seed)
-    numbers = itertools.count(1)
-    with simulated(workload, seed=seed, load=seed % 2 == 0) as run:
-        # A claim whose answer is lost would keep its task for longer than a run can wait.
-        faults = [run.clock] if workload == "task-claim" else [run.clock, run.kill, run.pause, run.partition]
-        clients = [(run.client(node), []) for node in run.nodes]
-        for _ in range(40):
-            draw = random.random()
-            if draw < 0.1:
-                run.heal()
-                random.choice(faults)(random.choice(run.nodes))
-            elif draw < 0.2:
-                run.sleep(3 * random.random())
-            else:
-                client, grants = random.choice(clients)
-                grants[:] = filter(None, grants)
-                with suppress(UsageError, AssertionError):  # a request that fails has no value
-                    random.choice(REQUESTS[workload](client, random, next(numbers), grants))()
+def test_random_steps_are_valid(simulated, workload):
+    run_state_machine_as_test(steps_of(simulated, workload), settings=EXPERIMENTS)
 
 
 def test_a_renewal_that_would_shorten_a_lock_is_refused(simulated):
