@@ -5,8 +5,10 @@ LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2)
 CLUSTERS := $(PARALLEL) 3
 SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
 CHOICE := --tier=rest
+# Some folders have only one kind of test. pytest's code for no tests is 5.
+MAY_BE_EMPTY = $(if $(TESTS),|| [ $$? = 5 ])
 
-.PHONY: fetch quick chosen rest rest-local rest-real
+.PHONY: costs fetch quick chosen rest rest-local rest-real
 
 # Fetch the servers and build the images that `make test-all` needs; its tests download nothing.
 fetch: .venv/.kernels
@@ -26,8 +28,12 @@ rest: .venv/.kernels
 chosen:
 	$(MAKE) --no-print-directory rest CHOICE=--tier=chosen
 
+# Runs the gate's tests, and records what each costs in tests/costs.json. TESTS=… names some of them.
+costs: fetch
+	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local CHOICE='--record-costs $(TESTS)'
+
 rest-local: fetch
-	$(PYTEST) $(LOCAL) -m 'not real' $(CHOICE)
+	$(PYTEST) $(LOCAL) -m 'not real' $(CHOICE) $(MAY_BE_EMPTY)
 
 rest-real: fetch
-	$(PYTEST) $(CLUSTERS) -m real $(CHOICE)
+	$(PYTEST) $(CLUSTERS) -m real $(CHOICE) $(MAY_BE_EMPTY)

@@ -133,6 +133,8 @@ def _main(order_descriptor, out_descriptor, err_descriptor):
     for name in (__name__, __package__):  # a project has a package `tests` of its own
         del sys.modules[name]
 
+    sys.modules["kingslayer"].__doc__ += "PYTEST_DONT_REWRITE"  # or pytest warns that it is imported already
+
     code = 0
     try:
         if is_module:
