@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
@@ -35,11 +35,19 @@ LINE: Final = re.compile(
 """Matches a request line such as "GET :7000/keys". The path may begin with a URL that the server returned."""
 _ORIGIN: Final = re.compile(r"^(?:(?:https?:)?//[^/?]*)?/?")
 _ANSWER: Final = re.compile(r"([1-5]\d\d)(?: (.+))?", re.DOTALL)
+_NUMBER: Final = re.compile(rb"(?:(?<!\w)-)?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?")
+"""The dash in "ERR-7" is no sign."""
+_STATUS: Final = "status"
+_ANSWER_HINT: Final = (
+    'give a status such as 404, a status and a part of the body such as "200 false", '
+    'or a status and a field such as { status = 200, "/code" = 1 }'
+)
 _HEADER_NAME: Final = re.compile(r"[\w-]+", re.ASCII)
 _escaped: Final = partial(quote, safe="")
 
-Answers = int | str | list[int | str] | None
-"""Response patterns: a status code, optionally with a substring of the body, such as 404 or "200 false"."""
+Answer = int | str | dict[str, Any]
+"""A response pattern, such as 404, "200 false" or { status = 200, "/code" = 1 }."""
+Answers = Answer | list[Answer] | None
 
 
 class HttpDefaults(msgspec.Struct, kw_only=True):
@@ -63,10 +71,15 @@ class RequestTable(HttpDefaults, kw_only=True):
     """One HTTP request, and what its responses mean.
 
     An entry of `ok`, `no`, `fail` or `not_leader` is an HTTP status, or a status and a text that the body must contain:
-    `no = [404, "200 false"]`. A response that is not listed leaves the outcome unknown. If several entries match, one
-    with text beats a bare status, and then one of the request beats one of `[client]`. Any remaining tie goes to the
-    first of `not_leader`, `no`, `fail` and `ok`. So if only a success has a field, write `ok = "200 succeeded"` and
-    `no = 200`.
+    `no = [404, "200 false"]`. A text never matches a part of a number, so `"200 code 1"` does not match `code 101`.
+
+    An entry can also compare fields of a JSON body: `no = { status = 200, "/error/code" = 1 }`. Each other key than
+    `status` is a location as in `result`, and each field must have its value. A list allows several values, as in
+    `"/error/code" = [1, 3]`. The number 1 equals neither `"1"` nor `true`.
+
+    A response that is not listed leaves the outcome unknown. If several entries match, one with a text or a field beats
+    a bare status, and then one of the request beats one of `[client]`. Any remaining tie goes to the first of
+    `not_leader`, `no`, `fail` and `ok`. So if only a success has a field, write `ok = "200 succeeded"` and `no = 200`.
     """
 
     request: str
@@ -87,12 +100,33 @@ class RequestTable(HttpDefaults, kw_only=True):
     """
 
 
-class _Rule(NamedTuple):
-    """A response has this outcome if it has this status, and its body contains this text."""
+class _Field(NamedTuple):
+    """A location in a response, and the values of which it must have one."""
 
-    status: int
-    text: bytes
+    path: ResponsePath
+    values: Sequence[Any]
+
+    def is_in(self, reply: Reply) -> bool:
+        found = self.path.read(reply, {}, may_lack=True)
+        # In Python, True equals 1.
+        return any(found == value and isinstance(found, bool) == isinstance(value, bool) for value in self.values)
+
+
+class _Rule(NamedTuple):
+    """A response has this outcome if it has this status, this text in its body, and these fields."""
+
     outcome: str
+    status: int
+    text: bytes = b""
+    fields: Sequence[_Field] = ()
+
+    @property
+    def is_bare_status(self) -> bool:
+        return not (self.text or self.fields)
+
+    def fits_content(self, reply: Reply) -> bool:
+        has_text = not self.text or _contains(reply, self.text)
+        return has_text and all(field.is_in(reply) for field in self.fields)
 
 
 class RequestTemplate:
@@ -156,10 +190,10 @@ class RequestTemplate:
         """Return the outcome of the first rule that matches a response; "info" (unknown) if none certainly does."""
         for rule in self._rules:
             if rule.status == reply.status:
-                if rule.text in reply.body:
+                if rule.fits_content(reply):
                     return rule.outcome
                 if reply.may_be_cut and not _is_json(reply.body):
-                    break  # the text may have been in the part that did not come
+                    break  # the text or the field may have been in the part that did not come
         return "info"
 
     def leader(self, reply: Reply, values: Values) -> str | None:
@@ -308,30 +342,66 @@ def _rules(table: RequestTable, defaults: HttpDefaults, where: str) -> list[_Rul
     if table.ok is not None:
         shared = [rule for rule in shared if rule.outcome != "ok"]
     lists_successes = table.ok is not None or defaults.ok is not None
-    default_successes = [] if lists_successes else [_Rule(status, b"", "ok") for status in SUCCESS_STATUSES]
-    return sorted([*own, *shared, *default_successes], key=lambda rule: not rule.text)
+    default_successes = [] if lists_successes else [_Rule("ok", status) for status in SUCCESS_STATUSES]
+    return sorted([*own, *shared, *default_successes], key=lambda rule: rule.is_bare_status)
 
 
 def _listed_rules(table: HttpDefaults, where: str) -> list[_Rule]:
     """Parse the responses that a table lists under `ok`, `no`, `fail` and `not_leader`. Each may have one outcome."""
-    rules: dict[tuple[int, bytes], str] = {}
+    rules = []
+    outcomes: dict[str, str] = {}
     for outcome in OUTCOMES:
         patterns = getattr(table, outcome, None)
         if patterns is None:
             continue
         for answer in patterns if isinstance(patterns, list) else [patterns]:
-            match = _ANSWER.fullmatch(str(answer))
-            if not match:
-                hint = 'give a status such as 404, or a status and a part of the body such as "200 false"'
-                raise UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", hint)
-            status, text = match.groups(default="")
-            earlier_outcome = rules.setdefault((int(status), text.encode()), outcome)
+            rules.append(_parsed_rule(answer, outcome, where))
+            spelling = str(sorted(answer.items()) if isinstance(answer, dict) else answer)
+            earlier_outcome = outcomes.setdefault(spelling, outcome)
             if earlier_outcome != outcome:
                 raise UsageError(
                     f"{where}: the response {answer!r} is listed under both `{earlier_outcome}` and `{outcome}`",
                     "remove it from one of the two lists",
                 )
-    return [_Rule(*answer, outcome) for answer, outcome in rules.items()]
+    return rules
+
+
+def _parsed_rule(answer: Answer, outcome: str, where: str) -> _Rule:
+    """Parse one entry of `ok`, `no`, `fail` or `not_leader`."""
+    mistake = UsageError(f"{where}: {answer!r} under `{outcome}` does not describe an HTTP response", _ANSWER_HINT)
+    entry = answer if isinstance(answer, dict) else {_STATUS: answer}
+    match = _ANSWER.fullmatch(str(entry.get(_STATUS)))
+    if not match:
+        raise mistake
+
+    fields = []
+    for location, expected in entry.items():
+        if location == _STATUS:
+            continue
+        values = expected if isinstance(expected, list) else [expected]
+        if not values or not all(isinstance(value, str | int | float) for value in values):
+            raise mistake
+        if location.startswith(HEADER):  # a header is always text
+            values = [str(value).lower() if isinstance(value, bool) else str(value) for value in values]
+        fields.append(_Field(ResponsePath(location, (), f"{where} {outcome}"), values))
+
+    status, text = match.groups(default="")
+    return _Rule(outcome, int(status), text.encode(), fields)
+
+
+def _contains(reply: Reply, text: bytes) -> bool:
+    """Return whether a body has a text at a place where the text neither begins nor ends inside a number."""
+    body = reply.body
+    if text not in body:
+        return False
+
+    inside_numbers = {at for number in _NUMBER.finditer(body) for at in range(number.start() + 1, number.end())}
+    is_cut_json = reply.may_be_cut and body.startswith((b"{", b"[")) and not _is_json(body)
+    if is_cut_json and body[-1:].isdigit():
+        inside_numbers.add(len(body))
+
+    begins = (place.start() for place in re.finditer(b"(?=%s)" % re.escape(text), body))
+    return any(inside_numbers.isdisjoint((begin, begin + len(text))) for begin in begins)
 
 
 def _one_line(text: str) -> str:

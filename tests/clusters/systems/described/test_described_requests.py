@@ -8,7 +8,7 @@ import re
 import msgspec
 import pytest
 
-from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, NotLeader
+from kingslayer.api.errors import ClientError, ContractError, Definite, Indefinite, NotLeader, UsageError
 from kingslayer.api.facets import Grant, Leadership
 from kingslayer.api.protocols import NodeStatus
 from kingslayer.clusters.systems.described import first_calls
@@ -122,6 +122,76 @@ def test_only_listed_answers_are_certain(sent, expected, talk):
     """An answer that is not listed, or may be cut off, is unknown; and no request is sent again."""
     (result,), requests = talk(REGISTER, calling("register", ("cas", "k", 1, 2)), sent)
     assert (isinstance(result, expected), len(requests)) == (True, 1)
+
+
+def cas_refused_by(entry):
+    return RAW.replace('no = "200 false"', f'ok = "200 done", no = {entry}')
+
+
+def is_refusal(talk, entry, sent):
+    (result,), _ = talk(cas_refused_by(entry), calling("register", ("cas", "k", 1, 2)), sent)
+    assert isinstance(result, Definite | Indefinite)
+    return isinstance(result, Definite)
+
+
+@pytest.mark.parametrize(
+    ("text", "matching", "others"),
+    [
+        ('"type":1', ['{"type":1}', '{"a":{"type":12},"type":1}'], ['{"type":101}', '{"type":1.5}', '{"type":1e3}']),
+        ("1", ["1", "code 1.", "ERR-1", "E1", "[11,1]"], ["21", "-1", "0.1", "10"]),
+        ("4 left", ["4 left"], ["14 left"]),
+        ("bus", ["busy"], []),
+    ],
+)
+def test_a_text_never_matches_a_part_of_a_number(text, matching, others, talk):
+    assert [body for body in matching + others if is_refusal(talk, f"'200 {text}'", reply(200, body))] == matching
+
+
+def test_a_number_at_the_end_of_cut_json_may_have_had_more_digits(talk):
+    assert not is_refusal(talk, "'200 :1'", b'HTTP/1.0 200 OK\r\n\r\n{"type":1')
+    assert is_refusal(talk, "'200 :1'", b"HTTP/1.0 200 OK\r\n\r\ntype:1")
+
+
+@pytest.mark.parametrize(
+    ("fields", "matching", "others"),
+    [
+        ('"/a" = 1', ['{"a": 1}', '{"a":1.0}'], ['{"a":101}', '{"a":"1"}', '{"a":true}', '{"b":{"a":1}}', "a 1"]),
+        ('"/a" = false', ['{"a":false}'], ['{"a":0}', '{"a":null}', "{}"]),
+        ('"/a/0" = ["x", 3]', ['{"a":["x"]}', '{"a":[3]}'], ['{"a":["xy"]}', '{"a":[]}']),
+        ('"/a" = 1, "/b" = 2', ['{"a":1,"b":2}'], ['{"a":1}', '{"a":1,"b":1}']),
+    ],
+)
+def test_an_entry_compares_fields(fields, matching, others, talk):
+    entry = f"[404, {{ status = 200, {fields} }}]"
+    assert [body for body in matching + others if is_refusal(talk, entry, reply(200, body))] == matching
+    assert not is_refusal(talk, entry, reply(500, matching[0]))
+
+
+def test_a_field_beats_a_bare_status_unless_the_body_may_be_cut(talk):
+    text = RAW.replace('"200 false"', '{ status = 200, "header:X-Code" = 1 }, fail = { status = 200, "/a" = 1 }')
+    replies = reply(200, head="X-Code: 1\r\n"), reply(200, '{"a":1}'), reply(200), b'HTTP/1.0 200 OK\r\n\r\n{"a'
+    (refused, failed, done, cut), _ = talk(text, calling("register", *[("cas", "k", 1, 2)] * 4), *replies)
+    assert (isinstance(refused, Definite), type(failed), done, isinstance(cut, Indefinite)) == (
+        True,
+        Definite,
+        None,
+        True,
+    )
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        '{ "/a" = 1 }',
+        "{ status = 200, a = 1 }",
+        '{ status = 200, "/a" = [] }',
+        '{ status = 200, "/a" = { b = 1 } }',
+        '{ status = 200, "/a" = 1 }, fail = { "/a" = 1, status = 200 }',
+    ],
+)
+def test_a_wrong_entry_with_fields_is_refused(entry, tmp_path):
+    with pytest.raises(UsageError, match="cas"):
+        described(tmp_path, f"[client]\nport = 1\n{cas_refused_by(entry)}")
 
 
 def test_refusals_tell_what_they_know(talk):
