@@ -113,7 +113,7 @@ def broken(facet, done, without=(), features=None):
 
 def advised(facet, done, without=()):
     summary = judged(facet, done, without)
-    return entries_in(summary.reasons[-1]) if summary.anomalies else []
+    return [entry for reason in summary.reasons for entry in entries_in(reason)]
 
 
 def early_ends(facet, occasion):

@@ -9,6 +9,8 @@ from kingslayer.contract.terms import Contract
 from kingslayer.harness.bugs.bug import Bug
 from kingslayer.harness.bugs.sightings import grouped, sightings_of
 from kingslayer.history.verdict import Circumstances
+from kingslayer.promises import cluster
+from kingslayer.reports.failure import ADVICE
 from tests.contract.behaviours import FAULTS, advised, early_ends, end, judged, played, struck, take
 from tests.contract.test_freedoms import stuck_after
 from tests.wording import gives
@@ -104,7 +106,6 @@ def test_a_line_covers_only_the_anomalies_whose_fault_is_certain():
             ["durability.crash under restart", "durability.power"],
         ),
         (stuck_after("kill"), ["lock.expiry under restart"]),
-        ([*seen_by_rival(), *token_reset("kill")], ["lock.exclusion", "lock.tokens under restart"]),
         ([*seen_by_rival(struck("kill", 2)), *token_reset("kill")], ["durability.crash", "durability.power"]),
         (
             [*seen_by_rival(struck("power", 2)), *token_reset("kill")],
@@ -122,6 +123,12 @@ def test_a_loss_of_state_is_blamed_only_if_nothing_smaller_explains_all(done, wi
     assert advised("lock", done, without) == []
 
 
+def test_a_race_stays_red_under_the_line_for_another_anomaly():
+    done = [*seen_by_rival(), *token_reset("kill")]
+    assert advised("lock", done) == ["lock.tokens under restart"]
+    assert [anomaly.kind for anomaly in judged("lock", done, advised("lock", done)).anomalies] == ["double grant"]
+
+
 def test_a_power_cut_after_a_kill_gets_no_line_of_its_own():
     """The kill may have caused what the power cut shows."""
     done = [*seen_by_rival(struck("kill", 2)), *token_reset("power")]
@@ -137,13 +144,62 @@ def test_lost_data_after_a_crash_needs_both_promises_of_durability():
     ]
 
 
-def test_the_advice_for_a_crash_names_the_narrower_settings():
-    """Withdrawing the promise would allow every later crash, too."""
-    crash = Anomaly(checker="", kind="server crashed", summary="")
-    line = advice([Charge("cluster.no_crash", crash, Contract())])
-    assert entries_in(line) == ["cluster.no_crash"]
-    assert "log_excuses" in line
-    assert "log_excuses" not in advice([Charge("cluster.recovery", crash, Contract())])
+def charge(promise, kind, *faults, contract=None):
+    circumstances = Circumstances(faults=faults, occasions=faults)
+    return Charge(
+        promise, Anomaly(checker="", kind=kind, summary="", circumstances=circumstances), contract or Contract()
+    )
+
+
+@pytest.mark.parametrize("faults", [(), ("partition",), ("clock", "power")])
+@pytest.mark.parametrize(
+    ("promise", "kind"),
+    [
+        *(("cluster.no_crash", kind) for kind in cluster.NO_CRASH.broken_by),
+        ("register.linearizable", "value never written"),
+        ("tasks.no_phantoms", "phantom task"),
+        ("queue.delivery", "never enqueued"),
+        ("test.assertions", "failed test"),
+    ],
+)
+def test_a_crash_or_a_value_that_nobody_wrote_gets_no_advice(promise, kind, faults):
+    assert advice([charge(promise, kind, *faults)]) == ""
+
+
+@pytest.mark.parametrize(
+    ("promise", "kind"),
+    [
+        ("lock.exclusion", "double grant"),
+        ("election.exclusion", "two leaders at once"),
+        ("tasks.exclusion", "double claim"),
+        ("register.linearizable", "lost update"),
+        ("seat.one", "seat.one broken"),
+    ],
+)
+def test_a_race_is_a_design_only_at_a_fault(promise, kind):
+    assert advice([charge(promise, kind)]) == ""
+    assert advice([charge(promise, kind), charge(promise, kind, "partition")]) == ""
+    assert entries_in(advice([charge(promise, kind, "partition")])) == [f"{promise} under partition"]
+
+
+def test_a_common_design_gets_its_line_without_a_fault_unless_the_line_would_hide_a_bug():
+    stale = charge("register.linearizable", "stale read")
+    assert entries_in(advice([stale, charge("cluster.no_crash", "panic")])) == ["register.linearizable"]
+    assert advice([stale, charge("register.linearizable", "value never written")]) == ""
+
+    unfenced = charge("tasks.fenced_reports", "double claim", contract=Contract("task-claim"))
+    assert entries_in(advice([unfenced])) == ["tasks.fenced_reports"]
+
+
+def test_a_server_that_may_only_be_slow_hears_of_failover_s_first():
+    line = advice([charge("cluster.availability", "outage", "pause")])
+    assert entries_in(line) == ["cluster.availability under pause"]
+    assert line.index("failover_s") < line.index("without")
+
+    line = advice([charge("cluster.availability", "outage")])
+    assert gives(line, ADVICE, "failover_s")
+    assert entries_in(line) == []
+    assert "failover_s" not in advice([charge("register.linearizable", "stale read")])
 
 
 def sightings(done):

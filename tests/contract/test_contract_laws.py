@@ -5,6 +5,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from kingslayer.promises.standing import PromiseRun, promise_broken_by
 from tests.contract.behaviours import (
     FACETS,
     FAULTS,
@@ -82,12 +83,22 @@ def test_both_spellings_get_one_verdict(moves, ttl_s, name):
     assert bool(broken("tasks", done, [f"tasks.{name}"])) == bool(by_short_name)
 
 
+def races(facet, done, without):
+    """Return the promises that are broken without a fault."""
+    summary = judged(facet, done, without)
+    run = PromiseRun(contract_of(facet).workload, summary)
+    faultless = (
+        anomaly for anomaly in summary.anomalies if not (anomaly.circumstances and anomaly.circumstances.faults)
+    )
+    return sorted({promise_broken_by(anomaly, run).name for anomaly in faultless})
+
+
 @given(st.sampled_from(FACETS), MOVES, st.sampled_from([1, 1000]), st.data())
 def test_a_further_withdrawal_never_accuses_a_valid_history(facet, moves, ttl_s, data):
-    """The history is made valid by pasting the advice."""
+    """The history is made valid by pasting the advice, and by withdrawing the promises of races, which get none."""
     done = arbitrary(facet, moves, ttl_s)
     without = []
-    while more := advised(facet, done, without):
+    while more := advised(facet, done, without) or races(facet, done, without):
         assert not set(more) <= set(without)
         without += more
     reasons = judged(facet, done, without).reasons

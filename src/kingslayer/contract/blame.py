@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kingslayer.contract.terms import Contract
 from kingslayer.contract.withdrawal import Withdrawal
-from kingslayer.history.kinds import Freedom, about
+from kingslayer.history.kinds import ByDesign, Freedom, about
 from kingslayer.history.timeline import CLOCK, CRASH, FAILOVER, KILL, PARTITION, PAUSE, POWER, RESTART
 from kingslayer.history.verdict import Anomaly
 from kingslayer.promises import cluster
@@ -22,8 +22,7 @@ _LIKELIEST_FIRST: Final = (CLOCK, POWER, _PROCESS, RESTART, PARTITION, PAUSE)
 The order chooses among the names of one fault. No advice follows from its choice between two faults.
 """
 _RESTARTS: Final = frozenset((KILL, POWER, _PROCESS))
-_ABOUT_CRASHES: Final = "  # for a deliberate exit, log_excuses or stops_by_design is narrower"
-"""This is a TOML comment, so that the advice can still be pasted."""
+_MAY_BE_SLOW: Final = "the server may only be slow, such as while it warms up"
 
 
 class Charge(NamedTuple):
@@ -37,6 +36,15 @@ class Charge(NamedTuple):
     def freedoms(self) -> Sequence[str]:
         """Those that would void its proof."""
         return self.anomaly.premise.freedoms if self.anomaly.premise else ()
+
+    @property
+    def may_be_design(self) -> bool:
+        """Whether people choose a design that shows this anomaly in its circumstances."""
+        by_design = about(self.anomaly.kind).by_design
+        if by_design is not ByDesign.AT_FAULTS:
+            return by_design is ByDesign.ALWAYS
+        is_often_waived = any(row.is_often_waived for row in self.contract.rows if row.name == self.promise)
+        return bool(self.occasions) or is_often_waived
 
     @property
     def is_about_timers(self) -> bool:
@@ -182,12 +190,19 @@ def _smallest_weakness(charge: Charge, occasion: str, all_charges: Sequence[Char
 def advice(charges: Iterable[Charge], *, can_shrink: bool = True) -> str:
     """Return a sentence with the narrowest declarations under which some anomalies would be by design.
 
-    It is empty if there are no anomalies that a declaration can allow. The run of an experiment cannot be shrunk.
+    It is empty if nobody would choose a design with these anomalies. The run of an experiment cannot be shrunk.
     """
-    charges = [charge for charge in charges if not about(charge.anomaly.kind).is_of_test]
-    if not charges:
-        return ""
+    charges = [*charges]
+    declarations = _declarations(charges, can_shrink=can_shrink)
+    if not any(about(charge.anomaly.kind).is_bound_by_failover for charge in charges):
+        return declarations
+    if not declarations:
+        return f"{_MAY_BE_SLOW}; if that is by design, declare it with a larger failover_s"
+    return f"{_MAY_BE_SLOW}, and need a larger failover_s. Otherwise, {declarations}"
 
+
+def _declarations(charges: Sequence[Charge], *, can_shrink: bool) -> str:
+    """Return the part of the advice that offers lines to paste, or says why it offers none yet."""
     limits_s = defaultdict(list)
     others = []
     for charge in charges:
@@ -197,13 +212,18 @@ def advice(charges: Iterable[Charge], *, can_shrink: bool = True) -> str:
             others.append(charge)
 
     lines = [f"ttl_max_s = {min(measured_s):g} for the {name}" for name, measured_s in sorted(limits_s.items())]
-    found = explanations(others)
+    # The withdrawal of a promise would hide all its anomalies, so a certain bug among them rules it out.
+    with_bugs = {charge.promise for charge in others if not charge.may_be_design}
+    found = explanations([charge for charge in others if charge.promise not in with_bugs])
+    if not (lines or found):
+        return ""
+
     suspects = sorted({family for explanation in found for family in explanation.suspects})
     remedy = "`kingslayer shrink`" if can_shrink else "a test with fewer of them"
     question = f"several faults fit ({', '.join(suspects)}), and {remedy} finds the one that matters"
     if entries := _joined(entry for certain in found if not certain.suspects for entry in certain.withdrawals()):
-        remark = _ABOUT_CRASHES if any(entry.promise == cluster.NO_CRASH.name for entry in entries) else ""
-        remark += f"  # for the other anomalies, {question}" if suspects else ""
+        # The remark is a TOML comment, so that the advice can still be pasted.
+        remark = f"  # for the other anomalies, {question}" if suspects else ""
         lines.append(f"without = [{', '.join(toml_string(str(entry)) for entry in entries)}]{remark}")
     if not lines:
         return f"if that is by design, declare it only when you know its cause: {question}"

@@ -20,11 +20,20 @@ class Freedom(StrEnum):
     LOSES_STATE = "loses state"  # acknowledged changes are undone
 
 
+class ByDesign(StrEnum):
+    """When people choose a design that shows a kind of anomaly. Only then does the advice offer a withdrawal."""
+
+    NEVER = "never"  # such as a crash, or a value that nobody wrote
+    AT_FAULTS = "at faults"  # such as two holders after a restart. Without a fault, that is a race
+    ALWAYS = "always"  # such as a stale read at a follower
+
+
 class AnomalyKind(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A kind of anomaly: its topic, the rule that it breaks, a usual cause, and its words for a library.
 
     Attributes:
         allowed: names the answer that a script had to get in place of the wrong one.
+        is_bound_by_failover: its limit on time grows with `failover_s`.
         freedoms: each of them can lead to it.
         doubts: the kinds of doubt about a set-up with which a correct server can show it.
         shows_loss: after a restart, lost data is its most likely cause.
@@ -41,6 +50,8 @@ class AnomalyKind(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     library_rule: str = ""
     library_cause: str = ""
     allowed: str = ""
+    by_design: ByDesign
+    is_bound_by_failover: bool = False
     freedoms: tuple[Freedom, ...]
     doubts: tuple[str, ...] = ()
     shows_loss: bool = False
@@ -51,7 +62,7 @@ class AnomalyKind(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     is_redelivery: bool = False
 
 
-_OF_A_USER: Final = AnomalyKind(rule="", cause="", freedoms=())
+_OF_A_USER: Final = AnomalyKind(rule="", cause="", by_design=ByDesign.AT_FAULTS, freedoms=())
 
 
 @cache

@@ -43,6 +43,7 @@ class Promise:
         is_about_faults: a run without faults does not test it.
         broken_by: the kinds of anomalies that break it. An anomaly may also name its promise itself.
         is_discovered: only a run shows whether the service makes it. Without the situation, it does not apply.
+        is_often_waived: many services do without it, so its loss may be a design even if it looks like a race.
         is_own: a user has added it.
         rules_out: a service has this freedom where it withdraws all its promises that rule the freedom out.
     """
@@ -63,6 +64,7 @@ class Promise:
     is_about_faults: bool = False
     broken_by: tuple[str, ...] = ()
     is_discovered: bool = False
+    is_often_waived: bool = False
     is_own: bool = False
     rules_out: Freedom | None = None
 
