@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -27,12 +28,19 @@ _INDENT = 9
 @click.option(
     "--nodes", type=click.IntRange(1, 9), help="Number of nodes. Give 1 if your client connects to all nodes."
 )
-def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
+@click.option(
+    "--store",
+    default=Path("store"),
+    show_default=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Folder in which the servers' logs are kept, under try/.",
+)
+def trial(system: str | None, nodes: int | None, store: Path, **flags: Any) -> int:
     """Find mistakes in a system's description or client code.
 
     This starts three nodes of SYSTEM (see `kingslayer run`), finds out which of them serve, calls each method of each
-    facet once, and drops requests and replies to see whether the clients send anything twice. It takes a few seconds,
-    and leaves nothing behind. Then it lists what the system promises.
+    facet, provokes its refusals, and drops requests and replies to see whether the clients send anything twice. It
+    takes a few seconds, and leaves only the servers' logs behind. Then it lists what the system promises.
     """
     from msgspec.structs import replace
 
@@ -51,7 +59,7 @@ def trial(system: str | None, nodes: int | None, **flags: Any) -> int:
     elif not count:
         config = replace(config, nodes=max(NODES, info.nodes_min))
 
-    tried = try_system(config, output.Console())
+    tried = try_system(config, output.Console(), store / "try")
     output.lines(line for calls in tried for line in describe(calls))
     count = sum(len(mistakes) for calls in tried for mistakes in calls.mistakes.values())
     say()
@@ -67,6 +75,8 @@ def describe(calls: TrialCalls) -> Sequence[str]:
     """Return what was found about one facet, as lines of text."""
     good = [method for method, mistakes in calls.mistakes.items() if not mistakes]
     lines = ["", calls.name, *_wrapped("ok", ", ".join(good))]
+    if refusals := [method for method in good if method in calls.refusals]:
+        lines += _wrapped("ok", f"refusals of {', '.join(refusals)}")
     lines += [line for text in calls.proved for line in _wrapped("ok", text)]
     for method, mistakes in calls.mistakes.items():
         for mistake in dict.fromkeys(mistakes):

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from kingslayer.api.errors import ContractError, Definite, unreadable
+from kingslayer.api.errors import ContractError, Definite, ErrorReply, unreadable
 from kingslayer.api.facet_values import CLAIM_TIMEOUT_S
 from kingslayer.api.facets import Claim
 from kingslayer.api.features import EXHAUSTIVE_CLAIMS, FULL, Features, facts_of
@@ -50,6 +50,10 @@ Arguments = dict[str, Any]
 
 class AnsweredNo(Definite):
     """The server processed the request and declined it, for example because a key is missing or a lock is held."""
+
+
+class UnlistedAnswer(ErrorReply):
+    """The description lists the refusals of a request, but not this response. So the outcome is unknown."""
 
 
 class Unsupported(Exception):

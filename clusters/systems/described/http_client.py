@@ -18,7 +18,7 @@ from kingslayer.api.facet_values import PRIORITIES
 from kingslayer.api.facets import Claim, Grant, Task
 from kingslayer.api.holders import of_holder
 from kingslayer.clusters.systems.described.exchanges import excerpt
-from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, Unsupported
+from kingslayer.clusters.systems.described.facet import AnsweredNo, Arguments, UnlistedAnswer, Unsupported
 from kingslayer.clusters.systems.described.features import SESSION
 from kingslayer.clusters.systems.described.methods import Method
 from kingslayer.clusters.systems.described.operations import CREATE, LEASE, OLD_VERSION, HttpOperation
@@ -110,7 +110,8 @@ class HttpChannel:
         if outcome == "fail":
             raise Definite(reply_summary(reply))
         if outcome not in ("ok", "no"):  # the description does not list this response, so the outcome is unknown
-            raise ErrorReply(reply_summary(reply))
+            error = UnlistedAnswer if operation.can_refuse else ErrorReply
+            raise error(reply_summary(reply))
         return _Answer(operation, reply, values, is_no=outcome == "no" or operation.says_no(reply, values))
 
 

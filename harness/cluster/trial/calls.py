@@ -26,6 +26,8 @@ from kingslayer.api.facets import Facet
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described.exchanges import is_answered, listening
 from kingslayer.harness.run.signals.watchdog import Blocked
+from kingslayer.primitives.registry import resolve
+from kingslayer.promises.row import Promise
 
 CALL_S: Final = 5.0
 CLOSE_S: Final = 0.5
@@ -64,6 +66,7 @@ class TrialCalls:
         key: a key that no other facet uses.
         mistakes: by method, in the order of the first calls; empty if there is none.
         proved: what else holds, in sentences.
+        refusals: the methods whose refusal was provoked and understood.
         skipped: what could not be tried, with the reason.
         followed: the nodes that served a call which another node had refused as not its own.
         last: the method that was called last.
@@ -81,11 +84,16 @@ class TrialCalls:
         self.key = f"try {name}"
         self.mistakes: dict[str, list[Mistake]] = {}
         self.proved: list[str] = []
+        self.refusals: list[str] = []
         self.skipped: list[str] = []
 
     def has(self, method: str) -> bool:
         """Return whether the service has a method."""
         return self.features.has_method(self.kind, method)
+
+    def is_promised(self, promise: Promise) -> bool:
+        """Return whether the service makes a promise while there is no fault."""
+        return promise in resolve(self.kind, self.features) and promise.name not in self.info.withdrawn()
 
     async def expect(self, method: str, facet: Any, *args: Any, returns: Any, after: str) -> Any:
         """Call a method if the service has it, and check and return its result. It raises what `call` does."""
@@ -125,6 +133,7 @@ class TrialCalls:
             except NotLeader:
                 raise
             except Definite:
+                self.refusals.append(method)
                 return
             what = "succeeded" if self.info.is_described else f"returned {returned!r} and did not raise Definite"
             self.note_mistake(method, f"{what}, although {because}")

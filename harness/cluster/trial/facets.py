@@ -10,7 +10,7 @@ from typing import Any, Final
 from msgspec import UNSET
 
 from kingslayer.api.errors import Definite
-from kingslayer.api.facets import FROM_NOW, Compare, Delete, Entry, Facet, Put, Range, Task
+from kingslayer.api.facets import FROM_NOW, Claim, Compare, Delete, Entry, Facet, Put, Range, Task
 from kingslayer.api.features import facts_of
 from kingslayer.api.plain_values import plain
 from kingslayer.clusters.systems.described.facet_calls import (
@@ -29,8 +29,19 @@ from kingslayer.clusters.systems.described.facet_calls import (
 )
 from kingslayer.clusters.systems.described.symptoms import DescriptionMistake
 from kingslayer.harness.cluster.trial.calls import CALL_S, AnswerMissing, TrialCalls
+from kingslayer.harness.cluster.trial.refusals import (
+    claim_from_empty_queue,
+    provoke,
+    provoke_or_skip,
+    provoke_wait,
+    report_late,
+)
+from kingslayer.primitives import tasks as promises
 from kingslayer.primitives.catalog import BUILT_IN
+from kingslayer.primitives.election import ELECTION_EXCLUSION, ELECTION_STAYS_ENDED
+from kingslayer.primitives.lock import LOCK_EXCLUSION, LOCK_STAYS_ENDED
 from kingslayer.promises.facts import WHOLE_PROTOCOL
+from kingslayer.workloads.tasks.client import plain_task
 
 TTL_S: Final = 10.0
 LOOKS_MAX: Final = 10
@@ -128,9 +139,21 @@ async def try_lock(calls: TrialCalls, make: Make) -> None:
     if grant.token is not None:
         grew = other_grant.token is not None and other_grant.token > grant.token
         calls.require(method, grew, f"returned the token {other_grant.token} after {grant.token}: tokens must grow")
+    because = "another client held the lock"
     if calls.has("try_acquire"):
-        await calls.refuse("try_acquire", client, calls.key, TTL_S, because="another client held the lock")
+        await calls.refuse("try_acquire", client, calls.key, TTL_S, because=because)
+    is_promised = calls.is_promised(LOCK_STAYS_ENDED)
+    await provoke_or_skip(calls, "extend", client, grant, TTL_S, because=because, is_promised=is_promised)
     await calls.call("release", other_client, other_grant)
+
+    if "owner_check" in calls.features and not await provoke(calls, "release", client, grant, because="it was free"):
+        # A service may confirm the release of a free lock. This grant is left to expire.
+        await calls.call(method, other_client, calls.key, TTL_S)
+        await provoke_or_skip(calls, "release", client, grant, because=because)
+    if calls.is_promised(LOCK_EXCLUSION):
+        key = f"{calls.key} 2"
+        await calls.call(method, other_client, key, TTL_S)
+        await provoke_wait(calls, "acquire", await calls.open(make), key, TTL_S, because=because)
     await calls.call("close", client)
     await calls.call("close", other_client)
 
@@ -153,7 +176,29 @@ async def try_election(calls: TrialCalls, make: Make) -> None:
             calls.equal("watch", event.leadership, won, "first, while it led")
     if calls.has("resign"):
         await calls.call("resign", client, calls.key, won)
+    await _try_refusals_of_election(calls, client, await calls.open(make))
     await calls.call("close", client)
+
+
+async def _try_refusals_of_election(calls: TrialCalls, client: Any, rival: Any) -> None:
+    """Let a former leader renew and resign, and let a candidate campaign while another one leads."""
+    because = "another candidate led"
+    if calls.has("resign"):
+        key = f"{calls.key} 2"
+        former = await calls.call("campaign", client, key, "one", TTL_S)
+        await calls.call("resign", client, key, former)
+        await calls.call("campaign", rival, key, "two", TTL_S)
+        is_promised = calls.is_promised(ELECTION_STAYS_ENDED)
+        await provoke_or_skip(calls, "renew", client, key, former, because=because, is_promised=is_promised)
+        if "owner_check" in calls.features:
+            await provoke_or_skip(calls, "resign", client, key, former, because=because)
+    elif calls.has("renew"):
+        calls.skipped.append("renew: saw no refusal, because only an expiry ends a leadership")
+
+    if calls.is_promised(ELECTION_EXCLUSION):
+        key = f"{calls.key} 3"
+        await calls.call("campaign", client, key, "one", TTL_S)
+        await provoke_wait(calls, "campaign", rival, key, "two", TTL_S, because=because)
 
 
 async def try_leases(calls: TrialCalls, make: Make) -> None:
@@ -169,6 +214,10 @@ async def try_leases(calls: TrialCalls, make: Make) -> None:
         await calls.call("revoke", client, lease.id)
         await calls.expect("read", client, "try", returns=None, after="after the lease of the key had ended")
         await calls.expect("keep_alive", client, lease.id, returns=False, after="for a lease that had ended")
+        await provoke_or_skip(calls, "attach", client, "try", 2, lease.id, because="the lease had ended")
+        await provoke_or_skip(calls, "revoke", client, lease.id, because="the lease had ended")
+    else:
+        calls.skipped.append("keep_alive: saw no refusal, because only an expiry ends a lease")
     await calls.call("close", client)
 
 
@@ -205,15 +254,25 @@ class StoresNothing(Exception):
 
 
 async def try_tasks(calls: TrialCalls, make: Make) -> None:
-    """Hand a task from worker to worker, and complete it; let another one fail."""
+    """Complete a task, and let another one fail. Then claim from the empty queue, and report too late."""
     client = await calls.open(make)
     await use_tasks(_CheckingCaller(calls, client), "try", TTL_S)
-    if WHOLE_PROTOCOL not in facts_of("tasks", calls.features):
-        await _try_plain_tasks(calls, client)
-        return
+    if WHOLE_PROTOCOL in facts_of("tasks", calls.features):
+        completed = await _try_whole_protocol(calls, client)
+    else:
+        completed = await _try_plain_tasks(calls, client)
+
+    if "server_ids" not in calls.features:
+        await provoke_or_skip(calls, "status", client, "try-unknown", because="the task was never submitted")
+    await claim_from_empty_queue(calls, client)
+    await report_late(calls, client, await calls.open(make), completed)
+    await calls.call("close", client)
+
+
+async def _try_whole_protocol(calls: TrialCalls, client: Any) -> Claim:
+    """Hand a task from worker to worker, and complete it; let another one fail. Return the completed claim."""
     await calls.call("submit", client, Task("try 1", timeout_s=TTL_S, retries_max=3))
-    with calls.noting("submit"), suppress(Definite):  # a service may refuse the same id, or ignore it
-        await client.submit(Task("try 1"))
+    await provoke(calls, "submit", client, Task("try 1"), because="the id was in use")  # a service may ignore it
     calls.equal("status", await _state(calls, client), "submitted", "as the state of a new task")
 
     claim = await calls.call("claim", client, "w1", [], "try 1")
@@ -226,24 +285,31 @@ async def try_tasks(calls: TrialCalls, make: Make) -> None:
     stolen = await calls.call("steal", client, offered, "w3", [])
     for method, before, after in (("offer", claim, offered), ("steal", offered, stolen)):
         calls.require(method, after.epoch > before.epoch, f"returned epoch {after.epoch} after {before.epoch}")
+    await provoke_or_skip(calls, "offer", client, claim, "w2", because="another worker had the task")
 
     await calls.call("complete", client, stolen, 7)
+    await provoke_or_skip(calls, "steal", client, stolen, "w2", [], because="the task was completed")
     calls.equal("status", await _state(calls, client), "completed", "as the state of a completed task")
     await calls.call("submit", client, Task("try 2", timeout_s=TTL_S))
     await calls.call("fail", client, await calls.call("claim", client, "w1", [], "try 2"), "it failed")
-    await calls.call("close", client)
+    completed: Claim = stolen
+    return completed
 
 
-async def _try_plain_tasks(calls: TrialCalls, client: Any) -> None:
-    """Complete one task and fail another, with only the methods that this service has."""
+async def _try_plain_tasks(calls: TrialCalls, client: Any) -> Claim:
+    """Complete one task and fail another, with only the methods that this service has. Return the completed claim."""
+    claims = {}
     for end in filter(calls.has, ("complete", "fail")):
         _, claim = await submit_and_claim(_CheckingCaller(calls, client), f"try-{end}", TTL_S)
+        if end == "complete" and calls.is_promised(promises.UNIQUE_IDS):  # a service may refuse it, or ignore it
+            await provoke(calls, "submit", client, plain_task(f"try-{end}", TTL_S), because="the id was in use")
         if calls.has("offer"):
             claim = await calls.call("offer", client, claim, "w2")
         if calls.has("steal"):
             claim = await calls.call("steal", client, claim, "w3", [])
         await calls.call(end, client, claim, 7 if end == "complete" else "it failed")
-    await calls.call("close", client)
+        claims[end] = claim
+    return claims["complete"]
 
 
 async def _state(calls: TrialCalls, tasks: Any) -> str | None:
@@ -330,4 +396,5 @@ async def try_log(calls: TrialCalls, make: Make) -> None:
     client = await calls.open(make)
     first, second = await use_log(_CheckingCaller(calls, client), "try")
     calls.require("send", 0 < first < second, f"returned the offsets {first} and {second}: they must grow from 1 on")
+    await provoke_or_skip(calls, "poll", client, "try", second + 1, because="no message had that offset")
     await calls.call("close", client)

@@ -10,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import copy
 import logging
+import shutil
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, cast
 
 from msgspec.structs import replace
@@ -26,6 +28,7 @@ from kingslayer.clusters.systems.described.symptoms import UnknownTask
 from kingslayer.harness.cluster.clients.checked_facets import methods, rule
 from kingslayer.harness.cluster.clients.processes.child import NodeAddress
 from kingslayer.harness.cluster.cluster import Cluster
+from kingslayer.harness.cluster.evidence.logs import fetch_logs
 from kingslayer.harness.cluster.judging.promised import promises_of
 from kingslayer.harness.cluster.planning.workload_choice import check_options, fitting_workloads
 from kingslayer.harness.cluster.registry import system_of
@@ -43,6 +46,8 @@ from kingslayer.harness.run.signals.interrupt import may_block_s, stopped_by_sig
 from kingslayer.harness.run.signals.interrupt import run as run_loop
 from kingslayer.harness.run.signals.stop import Stop
 from kingslayer.harness.run.signals.watchdog import Watchdog
+from kingslayer.harness.run.store import NODES as NODES_FOLDER
+from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.classes import ClassPrimitive
@@ -54,6 +59,8 @@ from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
 
 LIMIT_S: Final = 180.0
 """The limit for each phase. A description has its own limits for its boot, its restarts and its takeovers."""
+LOGS_S: Final = 20.0
+"""The limit for fetching all logs."""
 BLOCK_S: Final = 1.0
 """How long the clients' code may block the event loop."""
 
@@ -67,12 +74,13 @@ Make = Callable[..., Facet]
 """Makes a client, not opened yet, of the node or of what takes its place at an address."""
 
 
-def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
+def try_system(config: RunConfig, observer: Observer, folder: Path | None = None) -> Sequence[TrialCalls]:
     """Boot a cluster, try every facet, and remove the cluster. A system that refuses its size gets one node.
 
     Args:
         config: its system, version, nodes, backend and options are used.
         observer: receives the progress.
+        folder: gets the servers' logs in place of earlier ones, also after an error.
 
     Returns:
         For each facet, the cluster, and each whole workload of the user's: what was called, and the mistakes.
@@ -90,7 +98,12 @@ def try_system(config: RunConfig, observer: Observer) -> Sequence[TrialCalls]:
         with stopped_by_signals(stop, observer.warn, may_block_s(testbed.system)) as watchdog:
             for node_count in dict.fromkeys((config.nodes, 1)):
                 async with testbed.cluster(replace(config, nodes=node_count), stop, parts) as cluster:
-                    if (tried := await unless(stop, _try(cluster, config, observer, watchdog))) is not None:
+                    try:
+                        tried = await unless(stop, _try(cluster, config, observer, watchdog))
+                    finally:
+                        if folder and not stop.is_set():
+                            await _keep_logs(cluster, folder, observer)
+                    if tried is not None:
                         return tried
             raise AssertionError("the attempt with a single node must either boot or raise an error")
 
@@ -137,6 +150,19 @@ async def _try(
     observer.phase("trying the cluster")
     async with _within(servers_limit_s, "trying the cluster", "check what a restart or a status is waiting for"):
         return [*tried.values(), await try_cluster(cluster, config.options, node)]
+
+
+async def _keep_logs(cluster: Cluster, folder: Path, observer: Observer) -> None:
+    """Save the logs of a cluster on which a server has started, and say where."""
+    if not (cluster.system.logs and any(node.starts for node in cluster.machines.values())):
+        return
+    logs = folder / NODES_FOLDER
+    shutil.rmtree(logs, ignore_errors=True)
+    with suppress(TimeoutError):  # a node that hangs must not hide what the trial has found
+        async with asyncio.timeout(LOGS_S):
+            await fetch_logs(cluster, RunFolder(folder), None, observer.warn)
+    if logs.is_dir():
+        observer.phase(f"the servers' logs are in {logs}")
 
 
 @asynccontextmanager

@@ -107,6 +107,19 @@ def test_try_finds_a_wrong_action_and_a_server_that_starts_only_once(tmp_path):
     actions = '[actions]\nsnapshot = "POST /put/a/1"\ncompact = "POST /missing/a"\n'
     single_server(tmp_path, "once", tables=REGISTER + actions)
     assert [line.split()[1] for line in wrong_lines(tmp_path, "--nodes", "1")] == ["compact", "restart"]
+    assert "lock-folder" in (tmp_path / "store/try/nodes/n1/server.log").read_text()
+
+
+def test_try_keeps_the_log_of_a_server_that_does_not_start_in_place_of_older_logs(tmp_path):
+    file = Path(single_server(tmp_path))
+    file.write_text(file.read_text().replace("python3", "python3 -m absent"))
+    (tmp_path / "kept/try/nodes/n9").mkdir(parents=True)
+
+    done = kingslayer(tmp_path, "try", "--nodes", "1", "--store", "kept")
+    assert done.returncode
+    assert gives(done.stdout + done.stderr, "kept/try/nodes")
+    assert [path.name for path in (tmp_path / "kept/try/nodes").iterdir()] == ["n1"]
+    assert "absent" in (tmp_path / "kept/try/nodes/n1/server.log").read_text()
 
 
 @pytest.mark.parametrize(
