@@ -226,6 +226,20 @@ class Ledger:
         outlasts_run = is_open and max(task.timeout_s, entry.timeout_s) - self._usual_timeout_s > LONGER_MAX_S
         return Fate.STILL_CLAIMED if fate is Fate.OWED and outlasts_run else fate
 
+    def must_come_back(self, task: Task) -> bool:
+        """Return whether claims must get a task, whatever a newer status would say.
+
+        A task that is owed may only lack such a status: since the last one, its claim may have timed out, and left it
+        dead or in a back-off.
+        """
+        entry = self.entries[task.id]
+        may_have_ended = self.attempts_left(task) <= 0 or entry.may_be_completed
+        return self.fate(task) is Fate.OWED and not (may_have_ended or self._may_back_off_for_long(entry))
+
+    def _may_back_off_for_long(self, entry: LedgerEntry) -> bool:
+        """Return whether a task is due for a retry, and an undeclared back-off may outlast the run."""
+        return (len(entry.attempts) > 1 or any(entry.failures)) and self._features.redelivery_s is None
+
     def _fate_after_claim(self, entry: LedgerEntry, *, is_used_up: bool) -> Fate:
         """Return the fate of an unfinished task that was claimed. It is owed unless something explains its absence."""
         if promises.SINGLE_DELIVERY in self.promised:
@@ -244,10 +258,7 @@ class Ledger:
         must_have_ended = self._expires or last.is_given_back or last.is_disconnected
         if not must_have_ended:
             return Fate.STILL_CLAIMED
-        may_back_off = len(entry.attempts) > 1 or last.may_have_failed
-        if may_back_off and self._features.redelivery_s is None:  # an undeclared back-off may outlast the run
-            return Fate.BACKING_OFF
-        return Fate.OWED
+        return Fate.BACKING_OFF if self._may_back_off_for_long(entry) else Fate.OWED
 
     def _must_be_retried(self, entry: LedgerEntry) -> bool:
         """Return whether a task with the status "failed" must still come back, because it may only be backing off.

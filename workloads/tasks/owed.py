@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kingslayer.checkers.tasks.backlog import suits_everybody
-from kingslayer.checkers.tasks.ledger import Fate
 from kingslayer.checkers.tasks.lost import can_explain
 from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.workloads.scripts.times import until
@@ -45,8 +44,8 @@ class OwedTasks:
         return [] if is_explained else missing
 
     def _is_due(self, name: str) -> bool:
-        """Return whether a task is owed to any worker, and no request about it has asked for a long timeout."""
+        """Return whether a task must come back to any worker, and no request about it has asked for a long timeout."""
         ledger = self._board.ledger
         task = self._board.tasks[name]
         is_short = max(task.timeout_s, ledger.entries[name].timeout_s) <= self._usual_s
-        return is_short and suits_everybody(task) and ledger.fate(task) is Fate.OWED
+        return is_short and suits_everybody(task) and ledger.must_come_back(task)

@@ -1,11 +1,19 @@
 """A missing task is never valid, unless the description declares that it may be lost."""
 
+import asyncio
+from types import SimpleNamespace
+
 import pytest
 from msgspec import UNSET
 
 from kingslayer import Features, workloads
+from kingslayer.api.facets import Task
+from kingslayer.checkers.tasks.ledger import Attempt, Ledger
+from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
 from kingslayer.history.op import FINAL, RUN
-from kingslayer.workloads.tasks.client import ManyRetries
+from kingslayer.workloads.tasks.client import Board, ManyRetries
+from kingslayer.workloads.tasks.dispatcher import Dispatcher
+from kingslayer.workloads.tasks.owed import OwedTasks
 from tests.checkers.histories import Did, fault, history
 
 TIMED = {"has": ["timeouts", "fail", "owner_check"], "redelivery_s": 1}
@@ -89,6 +97,29 @@ def test_claims_after_the_queue_was_seen_empty_do_not_explain_a_missing_retry(un
     empty = [Did("claim", None, {"worker": "idle"}, "fail", None, at, at) for at in (15, 16, 17)]
     unknown = [Did("claim", None, {"worker": "lost"}, "info", UNSET, at, at) for at in (unknown_from_s,) * 2]
     assert verdict(TIMED | {"attempts_max": 3}, "claim fail", 0, *empty, *unknown).status == expected
+
+
+@pytest.mark.parametrize(
+    ("features", "claims", "retries", "expected"),
+    [
+        (EXACT, 1, 1, True),
+        (EXACT, 1, 0, False),
+        (EXACT, 2, 1, False),
+        (EXACT, 2, 5, True),
+        (EXACT | {"redelivery_s": None}, 1, 5, True),
+        (EXACT | {"redelivery_s": None}, 2, 5, False),
+    ],
+)
+def test_a_run_waits_for_no_claimed_task_that_may_be_dead_or_backing_off_by_now(features, claims, retries, expected):
+    board = Board(ledger=Ledger(Features(**features), expires=True), acknowledged=["t"], empty_claims=EMPTY_IN_A_ROW)
+    board.tasks["t"] = Task("t", retries_max=retries, timeout_s=1)
+    for at in range(claims):
+        board.ledger.note_claim("t", Attempt(f"w{at}", at, at))
+    board.ledger.entries["t"].state = "claimed"
+    dispatcher = Dispatcher(board, Features(**features), has_twins=False)
+    dispatcher.stage = SimpleNamespace(times=SimpleNamespace(usual_s=1))
+
+    assert asyncio.run(OwedTasks(dispatcher).collect(patience_s=0)) == (["t"] if expected else [])
 
 
 @pytest.mark.parametrize("errors_at_boot", [0, 25, 100])
