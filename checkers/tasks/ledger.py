@@ -27,6 +27,8 @@ from kingslayer.primitives.registry import resolve
 
 GONE: Final = "gone"
 """The state of a task whose status says that there is no such task."""
+UNFINISHED: Final = ("submitted", "claimed")
+"""The states of a task that no completion has reached."""
 LONGER_MAX_S: Final = 180.0
 """The end of a run waits for a claim that lasts at most this much longer than the usual ones."""
 
@@ -210,7 +212,7 @@ class Ledger:
         is_used_up = self.attempts_left(task) <= 0
         if entry.is_completed or entry.state == "completed":
             return Fate.COMPLETED
-        if entry.may_be_completed:
+        if entry.may_be_completed and entry.state not in UNFINISHED:
             return Fate.MAYBE_COMPLETED
         if self.may_be_overdue(task, by_s):
             return Fate.PAST_DEADLINE

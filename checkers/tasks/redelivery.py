@@ -27,7 +27,7 @@ from kingslayer.checkers.excuses import Symptom, SymptomKind
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.tasks.disappearance import Disappearances
-from kingslayer.checkers.tasks.ledger import GONE, Attempt, Fate, Ledger
+from kingslayer.checkers.tasks.ledger import GONE, UNFINISHED, Attempt, Fate, Ledger
 from kingslayer.checkers.tasks.lost import asked_for, can_explain, lost_task
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog, TaskOp
 from kingslayer.checkers.tasks.unseen_claims import EMPTY_IN_A_ROW as EMPTY_IN_A_ROW
@@ -35,7 +35,7 @@ from kingslayer.checkers.tasks.unseen_claims import UnseenClaims
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
 from kingslayer.history.effects import Effect
-from kingslayer.history.history import History
+from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.op import DISCONNECT, FINAL, RUN
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import tasks as promises
@@ -64,7 +64,8 @@ class Redelivery:
     Why it is sound: it counts and waits as lost.py says. A claim of unknown outcome takes one attempt of one task. It
     keeps the task, unless its connection has closed, or its timeout is over and the queue was seen or declared to
     deliver again within the wait. A task whose status is "submitted" was not taken, and neither was one that has
-    vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim. The wait
+    vanished from a queue which keeps finished tasks. One that is still "claimed" has outlived every claim. After a
+    completion of unknown outcome, a task is owed only if a status from after the wait shows it as unfinished. The wait
     begins after the last heal or restart, which may begin each timeout again. A deadline counts from when the submit
     was sent, and may have passed at any time in a run with wrong clocks.
 
@@ -100,9 +101,8 @@ class Redelivery:
             other_checks.append(checks.not_applicable("redelivery", "no claim is promised to end during the run"))
 
         fates = Counter(audit.fates.values())
-        if count := fates[Fate.BACKING_OFF]:
-            why = f"retries were not checked (unfinished tasks: {count:,}); give the longest back-off as redelivery_s"
-            other_checks.append(checks.gap(self.name, why))
+        if fates[Fate.BACKING_OFF]:
+            other_checks.append(checks.gap(self.name, audit.unchecked_retries()))
         if count := fates[Fate.STILL_CLAIMED]:
             why = f"abandoned claims did not have to end during the run (unfinished tasks: {count:,})"
             other_checks.append(checks.gap(self.name, why))
@@ -220,12 +220,25 @@ class _Audit:
             by_s = max(self.ledger.now_s, self._empty[-1].end / SECOND_NS)
         else:
             by_s = self.ledger.now_s + wait_s
-        return self.ledger.fate(_task_of(log), by_s + self._skew_s)
+        fate = self.ledger.fate(_task_of(log), by_s + self._skew_s)
+
+        # A completion of unknown outcome may take effect after a status. Only one from after the wait rules that out.
+        if fate is Fate.OWED and self.ledger.entries[log.id].may_be_completed:
+            overdue_ns = self._empty[0].begin + int(wait_s * SECOND_NS) if self._empty else NEVER_COMPLETES
+            return fate if _last_state(log, overdue_ns) in UNFINISHED else Fate.MAYBE_COMPLETED
+        return fate
 
     def _is_disconnected(self, claim: TaskOp) -> bool:
         """Return whether a claim's client has closed its connection since, on a queue where that ends the claim."""
         last_close_row = self._closes.get(claim.operation.who, -1)
         return last_close_row >= claim.operation.row
+
+    def unchecked_retries(self) -> str:
+        """Return which tasks did not have to come back, because the description declares no back-off."""
+        entries = [self.ledger.entries[task] for task, fate in self.fates.items() if fate is Fate.BACKING_OFF]
+        causes = Counter("a failure" if entry.failures[-1] else "the timeout of a second claim" for entry in entries)
+        counts = ", ".join(f"{count:,} after {cause}" for cause, count in sorted(causes.items()))
+        return f"retries were not checked (unfinished tasks: {counts}); give the longest back-off as redelivery_s"
 
     def losses(self) -> list[Finding]:
         """Return an anomaly for each lost task. A promise is accused only if its own missing tasks prove a loss."""
@@ -446,7 +459,8 @@ class _Audit:
             promise = promises.RETRY
             remark = ". `redelivery_s` must also cover the back-off after a failure"
         else:
-            story = f"was {log.grants[-1].granted}, who never reported"
+            report = "whose completion had an unknown outcome" if entry.may_be_completed else "who never reported"
+            story = f"was {log.grants[-1].granted}, {report}"
             promise = promises.DISCONNECT if entry.attempts[-1].is_disconnected else promises.REDELIVERY
         if self.ledger.attempts_left(_task_of(log)) <= 0:
             promise = promises.EXACT_RETRIES

@@ -42,6 +42,7 @@ It is half of the default timeout of a claim.
 """
 OPEN_MIN: Final = 2
 """The lowest limit for open requests. One request that hangs must not stop the drain."""
+_DEPEND_ON_STATUS: Final = (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED, Fate.MAYBE_COMPLETED)
 
 
 def drain_queue(board: Board, delivery: Redelivery, delay_s: float, skills: Sequence[str]) -> Generator:
@@ -262,7 +263,7 @@ class _Drain(Generator, Source):
         # Waiting proves nothing about a task whose deadline would pass meanwhile.
         by_s = board.ledger.now_s + max(0.0, self._wait_s(task) - self._idle_s)
         fate = board.ledger.fate(board.tasks[task], by_s)
-        if fate in (Fate.BACKING_OFF, Fate.USED_UP, Fate.STILL_CLAIMED) and self._can_read_status(task):
+        if fate in _DEPEND_ON_STATUS and self._can_read_status(task):
             # Keep it until the drain has asked for its status, and the ledger has an answer.
             return task not in self._next_status_ns or not board.ledger.entries[task].state
         return fate is Fate.OWED

@@ -320,7 +320,8 @@ class ScriptTask(Target):
         # has expired; the final phase does.
         has_met_fault = self._play.script.awaits(Milestone.FAULT_ENDS) and not self._play.script.is_given
         may_be_held_long = has_met_fault and self._task.timeout_s > times.seconds(Ttl.MEDIUM) and not self.timer
-        return fate is Fate.OWED and not (may_be_held_long and waited_s > return_s + back_off_s)
+        is_owed = fate is Fate.OWED and not ledger.entries[self.name].may_be_completed
+        return is_owed and not (may_be_held_long and waited_s > return_s + back_off_s)
 
     async def _submit(self, request: ScriptRequest) -> None:
         """Submit the task. A second submit is sent only if the queue promises what becomes of it."""

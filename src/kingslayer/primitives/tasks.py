@@ -40,7 +40,7 @@ DELIVERY: Final = Promise(
 )
 REDELIVERY: Final = Promise(
     name="tasks.redelivery",
-    sentence="A task comes back when its first worker goes silent",
+    sentence="A task comes back when its worker goes silent; without redelivery_s, only the first time",
     needs=(TTL, AT_LEAST_ONCE),
     testable_with=(EXPIRES_SOON,),
     situation="a claim after the timeout of an abandoned one",

@@ -1,6 +1,8 @@
 """A missing task is never valid, unless the description declares that it may be lost."""
 
 import asyncio
+from collections import Counter
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -9,12 +11,14 @@ from msgspec import UNSET
 from kingslayer import Features, workloads
 from kingslayer.api.facets import Task
 from kingslayer.checkers.tasks.ledger import Attempt, Ledger
-from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW
+from kingslayer.checkers.tasks.redelivery import EMPTY_IN_A_ROW, Redelivery
 from kingslayer.history.op import FINAL, RUN
 from kingslayer.workloads.tasks.client import Board, ManyRetries
 from kingslayer.workloads.tasks.dispatcher import Dispatcher
+from kingslayer.workloads.tasks.drain import drain_queue
 from kingslayer.workloads.tasks.owed import OwedTasks
 from tests.checkers.histories import Did, fault, history
+from tests.wording import gives
 
 TIMED = {"has": ["timeouts", "fail", "owner_check"], "redelivery_s": 1}
 COUNTED = {"has": ["timeouts", "fail", "owner_check", "retries"], "redelivery_s": 1}
@@ -34,6 +38,10 @@ def verdict(features, story, retries, *faults):
             done.append(Did("claim", None, {"worker": "lost"}, "info", UNSET, at, at + 0.1))
         elif word in ("fail", "complete"):
             done.append(Did(word, "t", asked, "ok", asked, at, at + 0.1))
+        elif word == "complete?":
+            done.append(Did("complete", "t", asked, "info", UNSET, at, at + 0.1))
+        elif word == "waited-at-first":
+            done.append(Did("status", "t", None, "ok", {"state": "submitted"}, 21, 22))
         elif word == "stale":
             done.append(Did("complete", "t", {"worker": "w1"}, "ok", None, at, at + 0.1))
         else:
@@ -70,6 +78,11 @@ def verdict(features, story, retries, *faults):
         (WATCHED, "claim fail ? failed", 1000, "valid"),
         (TIMED | {"has": [*TIMED["has"], "status"]}, "claim fail failed", 0, "unknown"),
         (WATCHED, "claim gone", 0, "valid"),
+        (WATCHED, "claim complete? submitted", 1000, "tasks.redelivery"),
+        (WATCHED, "claim complete? claimed", 1000, "tasks.redelivery"),
+        (WATCHED, "claim complete? waited-at-first", 1000, "valid"),
+        (WATCHED, "claim complete? gone", 1000, "valid"),
+        (WATCHED, "claim complete?", 1000, "valid"),
         ({"has": [], "ends": "connection", "redelivery_s": 1}, "? ? ?", 0, "tasks.delivery"),
         ({"has": []}, "?", 0, "unknown"),
         ({"has": [], "delivery": "at-most-once"}, "?", 0, "valid"),
@@ -80,6 +93,27 @@ def test_the_fate_of_a_missing_task(features, story, retries, expected):
     """A "?" is a claim of unknown outcome. The result is the broken promise, or else the verdict."""
     found = verdict(features, story, retries)
     assert (found.anomalies[0].promise if found.anomalies else found.status) == expected
+
+
+@pytest.mark.parametrize(("story", "cause"), [("claim fail", "failure"), ("claim claim", "second claim")])
+def test_a_retry_that_is_not_checked_is_named_by_its_cause(story, cause):
+    found = verdict(TIMED | {"redelivery_s": None}, story, 0)
+    assert found.status == "valid"
+    assert any(gives(check.why, cause, "redelivery_s") for check in found.checks)
+
+
+@pytest.mark.parametrize(("state", "expected"), [("", "status"), ("submitted", "status"), ("completed", None)])
+def test_the_final_phase_asks_what_became_of_a_completion_of_unknown_outcome(state, expected):
+    delivery = Redelivery(Features(**WATCHED), wait_s=5, expires=True)
+    board = Board(ledger=delivery.new_ledger(), acknowledged=["t"], claims=Counter(["t"]))
+    board.tasks["t"] = Task("t", retries_max=1000)
+    board.ledger.note_claim("t", Attempt("w1", 0, 0))
+    board.ledger.note_report("t", "w1", "complete", "info")
+    board.ledger.entries["t"].state = state
+
+    drain = drain_queue(board, delivery, 0, ()).start(Random(1))
+    call = drain.next(SimpleNamespace(process=0, worker=0, time_ns=0, on_end=[]))
+    assert (call and call.f) == expected
 
 
 @pytest.mark.parametrize(
