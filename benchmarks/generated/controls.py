@@ -22,10 +22,11 @@ from typing import NamedTuple
 
 from kingslayer.harness.cluster import testbeds
 from kingslayer.harness.cluster.configure import configure
-from kingslayer.harness.session.suite.catalog import Catalog
+from kingslayer.harness.session.suite.catalog import HALVES, Catalog
 from kingslayer.harness.session.suite.defaults import RunDefaults
 from kingslayer.harness.session.suite.plan import SuiteOptions, plan_suite
-from kingslayer.promises import member_situations, situations, store_situations
+from kingslayer.promises import member_situations, restart_situations, situations, store_situations
+from kingslayer.promises.restart_situations import KILL, POWER_CUT, STOP
 from kingslayer.promises.situation import Situation
 from tests.source import ROOT
 from tests.support.generated import replicated
@@ -43,6 +44,7 @@ class Control(NamedTuple):
         system: as a user types it.
         workload: chooses among the scenario's tests.
         kind: the anomaly that this situation must reveal, if the server has a mistake for each of several situations.
+        half: the scenario that a single node plays for this situation, if that is a half of the situation's own.
     """
 
     situation: Situation
@@ -53,11 +55,12 @@ class Control(NamedTuple):
     nodes: int
     options: tuple[tuple[str, str], ...] = ()
     kind: str = ""
+    half: str = ""
 
     @property
     def run(self):
         """What the controls that share a run have in common."""
-        return f"{self.mistake}-{self.workload}-{self.backend}"
+        return "-".join(filter(None, (self.mistake, self.workload, self.backend, self.half)))
 
     def __str__(self):
         return f"{self.situation.name}-{self.run}"
@@ -72,6 +75,15 @@ def raft(situation, system, design, mistake, backend=SIMULATED):
 
 def over_store(situation, program, mistake, workload="leadership"):
     return Control(situation, str(OVER_STORE / f"{program}.toml"), mistake, workload, REAL, 2)
+
+
+def restarts(first, second, mistake):
+    after_kills, after_power_cuts = HALVES[restart_situations.SCENARIO]
+    situation = restart_situations.BY_ENDINGS[first, second]
+    half = after_power_cuts if second is POWER_CUT else after_kills
+    if STOP in (first, second):  # the simulator lacks the family `process`
+        return Control(situation, str(replicated.FOLDER / "single_lock.toml"), mistake, "lock", REAL, 1, half=half)
+    return Control(situation, f"{replicated.__name__}:SingleLock", mistake, "lock", SIMULATED, 1, half=half)
 
 
 TIMERS_AND_TOKENS = "timers-of-former-term+tokens-from-memory"
@@ -89,6 +101,11 @@ CONTROLS = (
     raft(situations.large_catch_ups, Lock, LEADER_ONLY, "receives-one-chunk"),
     raft(situations.large_restarts, Lock, LEADER_ONLY, "reads-one-buffer"),
     raft(situations.large_restarts, Register, FORWARDING, "reads-one-buffer"),
+    restarts(STOP, KILL, "keeps-dump"),
+    restarts(STOP, POWER_CUT, "keeps-dump"),
+    restarts(KILL, KILL, "trusts-first-recovery"),
+    restarts(POWER_CUT, POWER_CUT, "trusts-first-recovery"),
+    restarts(KILL, STOP, "stops-with-recovered-state"),
     raft(situations.interrupted_changes, Register, FORWARDING, "skips-leaving-members", REAL),
     raft(situations.removed_nodes_running, Register, FORWARDING, "removed-node-reads", REAL),
     raft(member_situations.failovers_after_replacement, Register, FORWARDING, "skips-new-members", REAL),
@@ -135,9 +152,8 @@ def planned(control, seed):
     config = testbed.fill(config)
     suite = SuiteOptions(RunDefaults(config), has_own_state=not testbed.topology.is_stateless)
     plan = plan_suite(Catalog(testbed, config), suite)
-    (test,) = (
-        test for test in plan.tests if (test.scenario, test.workload) == (control.situation.scenario, control.workload)
-    )
+    scenario = control.half or control.situation.scenario
+    (test,) = (test for test in plan.tests if (test.scenario, test.workload) == (scenario, control.workload))
     return plan.run_of(test).config
 
 

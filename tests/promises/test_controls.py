@@ -3,14 +3,16 @@
 import pytest
 
 from benchmarks.generated.controls import CONTROLS, SIMULATED, Score, by_run, play, score_of
-from kingslayer.promises import member_situations, situations, store_situations
+from kingslayer.promises import member_situations, restart_situations, situations, store_situations
 
 SEED = 3
 FIRST = {control.situation: control for control in reversed(CONTROLS)}
 
 
 @pytest.mark.parametrize(
-    "situation", [*situations.ROWS, *member_situations.ROWS, *store_situations.ROWS], ids=lambda row: row.name
+    "situation",
+    [*situations.ROWS, *member_situations.ROWS, *restart_situations.ROWS, *store_situations.ROWS],
+    ids=lambda row: row.name,
 )
 def test_each_situation_has_a_control(situation):
     assert situation in FIRST, "add a server with its typical mistake to benchmarks/generated/controls.py"

@@ -23,9 +23,10 @@ from kingslayer.nemesis.scenarios.conditions import covers
 from kingslayer.nemesis.schedule.moments import UNSEEN
 from kingslayer.nemesis.targets import NO_LEADER
 from kingslayer.options.config import Orchestrator, Schedule, Step
-from kingslayer.promises import member_situations, situation, situations, store_situations
+from kingslayer.promises import member_situations, restart_situations, situation, situations, store_situations
 from kingslayer.promises.cluster import TAKEOVERS
 from kingslayer.promises.store_situations import LEASE_FAULTS, NEW_LEADERS
+from kingslayer.workloads.scripts.options import CYCLES, Mode
 
 SITUATION: Final = "scenario's situation"
 """The name of the check that a scenario produced its intended cluster state.
@@ -92,6 +93,8 @@ class Reached:
             name: count for name, count in {NEW_LEADERS: len(elections), TAKEOVERS: len(run.takeovers)}.items() if count
         }
         counts |= situation.counts((*situations.ROWS, *member_situations.ROWS), run)
+        if self.facts.options.get(CYCLES) == Mode.FAULTS:  # only these scripts ask at once about each change
+            counts |= situation.counts(restart_situations.ROWS, run)
         if self.facts.plays:
             counts |= situation.counts(store_situations.ROWS, run)
             if lease_faults := sum(map(store_situations.has_hit_lease, run.faults)):

@@ -7,9 +7,10 @@ from collections import Counter
 from kingslayer.harness.cluster.driving.scenario import NO_LEASE, STATELESS, UNREADABLE_STORE
 from kingslayer.harness.session.record import SessionRecord
 from kingslayer.harness.session.result import SessionResult
+from kingslayer.harness.session.suite.catalog import HALVES
 from kingslayer.harness.session.suite.entry import UNFIT
 from kingslayer.nemesis import scenarios
-from kingslayer.promises import member_situations, store_situations
+from kingslayer.promises import member_situations, restart_situations, store_situations
 from kingslayer.promises.situations import ROWS, Situation
 from kingslayer.reports.results import SituationRow, Untested
 
@@ -33,7 +34,10 @@ def _of(record: SessionRecord) -> list[Situation]:
     is_stateless = record.scope.families.get("power") == STATELESS
     # Only the full suite has these.
     of_members = [row for row in member_situations.ROWS if any(f"[{row.scenario}" in test.id for test in record.tests)]
-    return over_store if over_store and is_stateless else [*over_store, *of_replicas, *of_members]
+    # A general store gets these only in the full suite, and a system without holds or tasks never does.
+    has_restarts = any(f"[{restart_situations.SCENARIO}-" in test.id and test.runs for test in record.tests)
+    of_restarts = restart_situations.ROWS if has_restarts else ()
+    return over_store if over_store and is_stateless else [*over_store, *of_replicas, *of_restarts, *of_members]
 
 
 def unreached(result: SessionResult) -> list[Untested]:
@@ -57,6 +61,7 @@ def _row(situation: Situation, record: SessionRecord, result: SessionResult) -> 
         return SituationRow(situation.sentence, reached=dict((+counts).most_common()))
 
     still_needs = situation.still_needs(_counted(record.system, result))
+    parts = {situation.scenario, *HALVES.get(situation.scenario, ())}
     unfinished = [test for test in record.tests if f"[{situation.scenario}" in test.id and not test.runs and test.why]
     if why := record.scope.families.get(situation.family):
         needs = f"the fault `{situation.family}` ({why})"
@@ -66,7 +71,7 @@ def _row(situation: Situation, record: SessionRecord, result: SessionResult) -> 
         needs = UNREADABLE_STORE.removeprefix("it needs ")
     elif situation in store_situations.ROWS and all(test.why.startswith(UNFIT) for test in unfinished):
         needs = still_needs
-    elif any(situation.scenario in outcome.config.nemesis for outcome in outcomes):
+    elif any(not parts.isdisjoint(outcome.config.nemesis) for outcome in outcomes):
         needs = f"{still_needs}; or another seed"
     else:
         needs = f"a judged run of {situation.scenario}" + (f" ({unfinished[0].why})" if unfinished else "")

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from kingslayer.history.op import GUESS, NEMESIS, RUN
-from kingslayer.promises import situation, situations
+from kingslayer.promises import restart_situations, situation, situations
 from kingslayer.promises.cluster import TAKEOVERS
 from tests.checkers.histories import NO_CALL, Did, history, status
 
@@ -101,6 +101,28 @@ def test_a_situation_needs_each_of_its_parts(name):
     assert counts(parts)[name] == 1
     for missing in range(len(parts)):
         assert name not in counts(parts[:missing] + parts[missing + 1 :]), parts[missing]
+
+
+def restart(ending, at, nodes=NODES):
+    action = {"action": "stop"} if ending is restart_situations.STOP else {}
+    return fault(ending.family, at, at + 0.2, ["restarts"], nodes=nodes, **action)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), restart_situations.BY_ENDINGS, ids=[row.name for row in restart_situations.ROWS]
+)
+def test_a_pair_of_restarts_needs_a_question_about_a_change_from_between_them(first, second):
+    def pairs(*parts):
+        return situation.counts(restart_situations.ROWS, situation.RunFacts(history(parts), NODES, ["try_acquire"]))
+
+    change = asked("try_acquire", "l", "n1", 3)
+    question = asked("is_held", "l", "n1", 7)
+    parts = [restart(first, 2), change, restart(second, 5), question]
+    assert pairs(*parts) == {restart_situations.BY_ENDINGS[first, second].name: 1}
+    for missing in range(len(parts)):
+        assert not pairs(*parts[:missing], *parts[missing + 1 :])
+    assert not pairs(restart(first, 2), HELD, restart(second, 5), question)
+    assert not pairs(restart(first, 2), change, restart(second, 5, ["n1"]), question)
 
 
 def test_an_election_after_a_restart_is_no_failover():

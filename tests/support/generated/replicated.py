@@ -31,6 +31,7 @@ Tasks = simulated("Tasks")
 LimitedTasks = simulated("LimitedTasks", "limited_tasks.toml")
 Register = simulated("Register")
 All = simulated("All")
+SingleLock = simulated("SingleLock", "single_lock.toml")
 WORKLOADS = {Lock: "lock", Election: "election", Leases: "lease", Tasks: "task-claim", Register: "register"}
 WORKLOADS[LimitedTasks] = WORKLOADS[Tasks]
 

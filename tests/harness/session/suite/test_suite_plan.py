@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from itertools import pairwise
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from kingslayer.history.history import History
 from kingslayer.history.op import FINAL, RUN, WAIT, Op
 from kingslayer.history.verdict import Summary
 from kingslayer.nemesis.scenarios import shipped
+from kingslayer.promises import restart_situations
 from kingslayer.workloads.scripts.options import SCRIPT_LENGTH
 
 
@@ -76,13 +78,23 @@ def test_a_single_node_plays_restarts_in_halves_that_displace_no_test():
 
 
 def test_the_halves_have_the_faults_and_the_options_of_the_whole():
+    """The second half begins with the last fault of the first."""
     for name, halves in HALVES.items():
         whole = shipped(name)
-        faults = [replace(fault, at=0) for half in halves for fault in shipped(half).faults]
-        assert faults == [replace(fault, at=0) for fault in whole.faults]
+        first, second = ([replace(fault, at=0, optional=True) for fault in shipped(half).faults] for half in halves)
+        assert first[-1] == second[0]
+        assert first + second[1:] == [replace(fault, at=0) for fault in whole.faults]
         assert all(
             replace(shipped(half).facts, suite=True, mistake=whole.facts.mistake) == whole.facts for half in halves
         )
+
+
+def test_the_short_suite_plays_each_pair_of_restarts_that_is_a_situation_and_no_other():
+    for nodes in (1, 3):
+        short, _ = scenarios_on(nodes)
+        played = [shipped(name).faults for name in {*short} & {"restarts", *HALVES["restarts"]}]
+        pairs = {(first.kind, second.kind) for faults in played for first, second in pairwise(faults)}
+        assert pairs == {(first.family, second.family) for first, second in restart_situations.BY_ENDINGS}
 
 
 def test_a_rerun_repeats_the_further_run_that_failed():

@@ -2,12 +2,13 @@
 
 python3 single_server.py IP FOLDER TRAIT+TRAIT…
 
-Without a trait it keeps every promise. benchmarks/generated/weaker.py lists the traits.
+Without a trait it keeps every promise. benchmarks/generated/weaker.py and controls.py list the traits.
 """
 
 import asyncio
 import json
 import os
+import signal
 import sys
 import time
 from functools import partial
@@ -19,6 +20,43 @@ from raft_state import State
 from server import PORT, serve_http
 
 PAUSED_S = 0.5
+RESTART_MISTAKES = {"keeps-dump", "trusts-first-recovery", "stops-with-recovered-state"}
+
+
+def mishandle_restarts(log, traits):
+    """Keep a copy of the log, and go back to it at the wrong time. Each mistake needs a certain pair of restarts."""
+    copy = log.with_name("copy")
+    stopped = log.with_name("stopped")
+    was_stopped = stopped.exists()
+    has_crashed = log.exists() and not was_stopped
+    stopped.unlink(missing_ok=True)
+
+    if "trusts-first-recovery" in traits and was_stopped:
+        copy.unlink(missing_ok=True)
+    if copy.exists() and "stops-with-recovered-state" not in traits:
+        write_durably(log, copy.read_bytes())
+    if has_crashed and "keeps-dump" not in traits:
+        write_durably(copy, log.read_bytes())
+
+    def stop(*_):
+        if "keeps-dump" in traits:
+            write_durably(copy, log.read_bytes())
+        if "stops-with-recovered-state" in traits and has_crashed:
+            write_durably(log, copy.read_bytes())
+        write_durably(stopped, b"")
+        sys.exit(0)
+
+    signal.signal(signal.SIGTERM, stop)
+
+
+def write_durably(path, data):
+    with path.open("wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    directory = os.open(path.parent, os.O_RDONLY)
+    os.fsync(directory)
+    os.close(directory)
 
 
 class Table:
@@ -30,6 +68,8 @@ class Table:
         self.ran_at_s = time.monotonic()
 
         path = Path(folder, "commands")
+        if not RESTART_MISTAKES.isdisjoint(traits):
+            mishandle_restarts(path, traits)
         size = 0
         data = path.read_bytes() if path.exists() and "in-memory" not in traits else b""
         for line in data.split(b"\n")[:-1]:
