@@ -18,7 +18,7 @@ from kingslayer.addons.histories.unknown_members import rename_hint
 from kingslayer.api.errors import HistoryError
 from kingslayer.formats.times import NUMBER, WITH_ZONE, WITHOUT_ZONE, read_duration_s, read_time
 from kingslayer.formats.values import to_json
-from kingslayer.history.columns import ABSENT, FAIL, NEVER, NULL, OK, Numbering
+from kingslayer.history.columns import ABSENT, FAIL, INFO, NEVER, NULL, OK, Numbering
 from kingslayer.options.limits import cut
 
 _RENEW: Final = "renew(ed|al)?|extend(ed)?|refresh(ed)?|heartbeat|keepalive"
@@ -49,6 +49,7 @@ _LIKE_SHARED: Final = re.compile(r"mode|shared|exclusive|permits")
 _LIKE_KEY: Final = re.compile(r"name|(?:lock|resource|election|partition|shard|group)(?:[ _-]?(?:name|id|key))?")
 _LIKE_TERM: Final = re.compile("term|epoch|generation|ballot")
 _LIKE_TOKEN: Final = re.compile("token|fenc|epoch|revision|version|generation|seq|zxid")
+_LIKE_OWNER: Final = re.compile(r"(?:owner|holder|client|session|candidate|worker)(?:[ _-]?id)?")
 _TASKS: Final = ("task", "job", "task_id", "job_id", "id")
 _PLAIN_TTL_S_MAX: Final = 100  # a greater number may be milliseconds
 
@@ -312,6 +313,7 @@ def field_doubts(
     In the order of the branches, a field may be: a refusal, the key (if it differs between keyless grants), the
     fencing token, a TTL without a unit, an expiry, or a shared mode. Fields about expiry count only with `of_time`.
     """
+    yield from _renumbered_owners(records, invoked, completed)
     is_relevant = records.named(invoked, *_GRANTS, "cas", "leader") & records.are_ok(completed)
     first_seen: dict[str, Any] = {}
     for call, end in _with_details(records, invoked[is_relevant], completed[is_relevant]):
@@ -341,6 +343,21 @@ def field_doubts(
             elif _LIKE_SHARED.search(name) and "semaphore" not in model:
                 hint = f"remove the shared holds from the file; if there are none, add {rename_option(field_path, '')}"
                 yield records.place(call).error(f'the field "{field_path}" may say that a hold is shared', hint)
+
+
+def _renumbered_owners(records: Records, invoked: Rows, completed: Rows) -> Iterator[HistoryError]:
+    """Yield an error if a process names the same owner as an earlier one that had an operation of unknown outcome."""
+    is_unknown = (completed == NEVER) | (records.type[completed] == INFO)
+    crashed = set(records.process[invoked[is_unknown]].tolist())
+    is_relevant = records.are_ok(completed) & ~records.named(invoked, "leader")
+    first_processes: dict[tuple[str, str], int] = {}
+    for call, end in _with_details(records, invoked[is_relevant], completed[is_relevant]) if crashed else ():
+        process = int(records.process[call])
+        for name, (field_path, owner) in _fields(records, call, end).items():
+            if _LIKE_OWNER.fullmatch(name):
+                first = first_processes.setdefault((name, str(owner)), process)
+                if first != process and first in crashed:
+                    yield _other_member(records, end, field_path, "process")
 
 
 def _may_be_answer(records: Records, call: int, end: int) -> bool:

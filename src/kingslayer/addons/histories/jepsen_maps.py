@@ -16,6 +16,7 @@ from kingslayer.addons.histories.edn_events import scanned
 from kingslayer.addons.histories.grants import LIKE_EXPIRY
 from kingslayer.addons.histories.maps import Maps
 from kingslayer.addons.histories.names import NO_RENAMES, Renames, plain
+from kingslayer.addons.histories.owners import with_owners
 from kingslayer.addons.histories.reading import Interpretation
 from kingslayer.addons.histories.records import HINT, FileLine, Records
 from kingslayer.addons.histories.text import Text
@@ -68,10 +69,13 @@ def _collected(file: Text, renames: Renames = NO_RENAMES) -> Records:
     counted = 0
     text = file.text
     try:
-        for offset, value in read_elements(text) if is_sequence(text) else read_all(text):
+        elements = read_elements(text) if is_sequence(text) else read_all(text)
+        # Jepsen writes #jepsen.history.Op{…}.
+        untagged = ((at, value.value if isinstance(value, Tagged) else value) for at, value in elements)
+        for offset, value in with_owners(untagged, renames):
             line += text.count("\n", counted, offset)
             counted = offset
-            maps.add(line, value.value if isinstance(value, Tagged) else value)  # #jepsen.history.Op{…}
+            maps.add(line, value)
     except EdnError as error:
         raise malformed_edn(text, file.path, error) from error
     return maps.records()
@@ -116,7 +120,7 @@ def _json(file: Text, renames: Renames, parse: Callable[[str], Iterator[tuple[in
     line = 1
     counted_to = 0
     try:
-        for offset, value in parse(text):
+        for offset, value in with_owners(parse(text), renames):
             line += text.count("\n", counted_to, offset)
             counted_to = offset
             if has_surrogates:

@@ -27,6 +27,7 @@ from kingslayer.addons.histories.names import (
     OF_EVENTS,
     TYPE_NAMES,
     Renames,
+    inside,
     node_name,
     plain_name,
 )
@@ -229,7 +230,7 @@ class Maps:
         record = _Map(place)
         renames = self._renames.members
         meanings = self._renames.meanings
-        nested_values = {old: _inside(fields, path) for old, path in self._paths.items()}
+        nested_values = {old: inside(fields, path) for old, path in self._paths.items()}
         renamed = [(new, value) for old, value in nested_values.items() if value is not UNSET for new in meanings(old)]
 
         for written, value in fields.items():
@@ -447,14 +448,6 @@ def _question(parts: Any) -> Any:
 
 def _is_read(part: Any) -> bool:
     return isinstance(part, list | tuple) and len(part) == 3 and plain_name(part[0]) in ("r", "read")
-
-
-def _inside(fields: Any, path: list[str]) -> Any:
-    """Return the member at a path through nested maps; UNSET if there is none."""
-    for name in path:
-        members = fields.items() if isinstance(fields, dict) else ()
-        fields = next((value for written, value in members if plain_name(written) == name), UNSET)
-    return fields
 
 
 def _refuse_misspelt(record: _Map) -> None:

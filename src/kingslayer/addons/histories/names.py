@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from kingslayer.api.errors import UsageError
 from kingslayer.formats.edn_atoms import Keyword, Symbol
 from kingslayer.history.op import OF_CLIENTS
@@ -45,6 +47,14 @@ def rename_option(old: str, new: str) -> str:
 def plain_name(written: Any) -> str:
     """Return the name of a member as it is compared, whatever its type in the file."""
     return plain(written.name if isinstance(written, Keyword | Symbol) else str(written))
+
+
+def inside(fields: Any, path: list[str]) -> Any:
+    """Return the member at a path through nested maps; UNSET if there is none."""
+    for name in path:
+        members = fields.items() if isinstance(fields, dict) else ()
+        fields = next((value for written, value in members if plain_name(written) == name), UNSET)
+    return fields
 
 
 def node_name(written: Any) -> str | None:
