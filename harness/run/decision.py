@@ -13,7 +13,7 @@ from typing import Literal
 from kingslayer.harness.run.checking import Checked, examined
 from kingslayer.harness.run.coverage import coverage
 from kingslayer.harness.run.problems import all_faults_missed, end_event, has_completed, problems_of
-from kingslayer.harness.run.remarks import early_end_remarks, missed_remarks, remarks_of
+from kingslayer.harness.run.remarks import early_end_remarks, election_remarks, missed_remarks, remarks_of
 from kingslayer.history import checks
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.history import History
@@ -67,6 +67,9 @@ def decide(
         # The checkers found nothing wrong, but no operation succeeded.
         why = f"none of {counts.invoke} operations has a result that the checkers can use, so there is no verdict"
         remarks = (why, *remarks)
+
+    if status in ("error", "unknown") and of_run:
+        remarks = (*election_remarks(history), *remarks)
 
     is_interrupted = is_stopped or checked.is_interrupted
     causes = [check.cause for check in all_checks if check.is_missing]

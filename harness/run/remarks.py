@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
+from kingslayer.api.errors import HistoryError
 from kingslayer.harness.run.problems import has_completed, unhealed_faults
-from kingslayer.history.history import History
+from kingslayer.history.history import NEVER_COMPLETES, History
+from kingslayer.history.leaders import of_logs, statuses
 from kingslayer.history.op import GROWTH, Op
 from kingslayer.history.stalls import stalls
+from kingslayer.history.takeovers import reigns_in
 from kingslayer.history.unexpected import exceptions
 from kingslayer.text.time_format import TimeUnit
+
+ELECTIONS_MIN: Final = 5
+"""A healthy cluster may need a few elections to settle after a fault."""
 
 
 def remarks_of(history: History, end: Op | None) -> list[str]:
@@ -26,6 +33,26 @@ def remarks_of(history: History, end: Op | None) -> list[str]:
         *_second_heals(history),
         *unhealed,
     ]
+
+
+def election_remarks(history: History) -> list[str]:
+    """Return a remark if the nodes kept electing while no fault was active. That may be why a run has no verdict."""
+    calm_since_ns = max((fault.end_ns or NEVER_COMPLETES for fault in history.faults), default=0)
+    try:
+        reported = [(status.end_ns, status.term) for status in statuses(history) if status.term is not None]
+        logged = [(sighting.end_ns, sighting.term) for sighting in of_logs(history)]
+    except HistoryError:  # a checker reports that
+        return []
+
+    # Logs may count terms in another way than statuses, and some systems have none.
+    counts = [sum(reign.since_ns > calm_since_ns for reign in reigns_in(history)[1:])]
+    for seen in (reported, logged):
+        earlier = {term for time_ns, term in seen if time_ns <= calm_since_ns} or {term for _, term in seen[:1]}
+        counts.append(len({term for _, term in seen} - earlier))
+    if max(counts) < ELECTIONS_MIN:
+        return []
+    when = "after the last fault was healed" if history.faults else "without any fault"
+    return [f"the nodes held at least {max(counts)} elections {when}, so no leader lasted; their logs may say why"]
 
 
 def early_end_remarks(end: Op | None, *, is_stopped: bool) -> list[str]:
