@@ -75,7 +75,7 @@ def find(
                 case for case_config, case in configs_and_cases if replace(case_config, seed=config.seed) == config
             )
             tally = tally_of(case, failure.goal, outcome)
-            log(f"{number:>4}  {line_of(case, tally, summary)}; seed {config.seed}")
+            log(f"  run {number}: {line_of(case, tally, summary)}; seed {config.seed}")
             if summary.store and tally.runs.hits:
                 reproductions.append(Path(summary.store))
             elif summary.store and summary.verdict in ("valid", "unknown"):

@@ -158,7 +158,8 @@ class ScriptSearch:
             sightings = [sighting for sighting in self._sightings(outcome) if sighting.played.lines in scripts]
             failed = {sighting.played.lines for sighting in sightings}
             faults = ", ".join(faults_in(scripts[0])) or "no fault"
-            self._log(f"{next(self._runs):>4}  {len(failed)} of {amount(len(scripts), 'script')}; {faults}")
+            result = f"the bug appeared in {len(failed)} of {amount(len(scripts), 'script')}"
+            self._log(f"  run {next(self._runs)}: {result}, with {faults}")
             yield outcome.config, sightings
         if self._pool.is_stopped:
             raise Interrupted("a signal came")

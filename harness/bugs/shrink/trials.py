@@ -167,7 +167,7 @@ class PoolTrials:
             tally = self._read(case, outcome)
             if tally.runs.hits or not self._pool.is_stopped:  # a run that was cut short is no miss
                 self.done = self.done.plus(tally)
-                self._log(f"{self.done.total:>4}  {line_of(case, tally, outcome.summary)}")
+                self._log(f"  run {self.done.total}: {line_of(case, tally, outcome.summary)}")
                 yield case, tally
             if self.done.failures == self.done.total == GIVE_UP_AFTER:
                 why = outcome.summary.error or "; ".join(outcome.summary.reasons)
@@ -215,18 +215,20 @@ _HINT: Final = "replay the stored run, or try fewer --jobs"
 
 def line_of(case: Case, tally: TrialResults, summary: Summary) -> str:
     """Return the progress line for one trial run."""
-    return f"{_result(tally, summary):<9} {case}{_others(tally, summary)}"
+    return f"{_result(tally, summary)}{_others(tally, summary)}, with {case}"
 
 
 def _result(tally: TrialResults, summary: Summary) -> str:
-    """Return the first column of a progress line: the hits, "other" for another bug, or the lack of a verdict."""
-    if tally.failures:  # an invalid run counts as a failure only if its files cannot be read
-        return "error" if summary.verdict == "invalid" else summary.verdict
-    return "other" if summary.anomalies and not tally.runs.hits else str(tally.tries)
+    """Return what a trial run has shown."""
+    if tally.failures:
+        return "no verdict"
+    if summary.anomalies and not tally.runs.hits:
+        return "only another bug appeared"
+    return f"the bug appeared in {tally.tries} {'try' if tally.tries.tries == 1 else 'tries'}"
 
 
 def _others(tally: TrialResults, summary: Summary) -> str:
-    """Return a suffix for the progress line that says what the run found instead of the anomaly."""
+    """Return, in parentheses, what the run found instead of the anomaly."""
     if tally.runs.hits or summary.verdict == "valid":
         return ""
     kinds = ", ".join(dict.fromkeys(anomaly.kind for anomaly in summary.anomalies))

@@ -343,7 +343,7 @@ def test_no_run_starts_after_the_budget(run_s, runs, is_hit, stored, tmp_path: P
         monkeypatch.setattr(f"kingslayer.harness.{module}.time", clock)
     monkeypatch.setattr(LocalExecutor, "run", lambda _, tried: done.append(tried) or Outcome(tried, summary))
     found = shrink(stored.folder.path, tmp_path, lines.append, kind="", minutes=40 / 60, jobs=1)
-    assert len(done) == len([line for line in lines if line.split()[0].isdigit() and gives(line, "3 nodes")]) == runs
+    assert len(done) == len([line for line in lines if line.split()[0] == "run" and gives(line, "3 nodes")]) == runs
     assert bool(found.test) == is_hit
 
 
