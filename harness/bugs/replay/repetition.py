@@ -20,6 +20,7 @@ from kingslayer.harness.bugs.cases import RegressionCase
 from kingslayer.harness.bugs.known import Known
 from kingslayer.harness.bugs.rates import Rate
 from kingslayer.harness.bugs.replay.case_crashes import with_crash_of
+from kingslayer.harness.bugs.shrink.script_sightings import script_sightings
 from kingslayer.harness.bugs.sightings import BugSighting, sightings_of
 from kingslayer.harness.run.store import RunFolder
 from kingslayer.harness.session.outcome import Outcome
@@ -185,12 +186,22 @@ class Repetition:
     def _hits_among(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return the sightings of the case's bug.
 
-        A sighting in the case's own script counts even if it also matches another known bug.
+        A sighting in the case's own script counts even if it also matches another known bug. One on a key of the
+        load beside the script is another bug, even if it breaks the same promise.
         """
         bug = self.case.bug
         fitting = [sighting for sighting in sightings if bug.explains(sighting.traits)]
         in_own_script = self._in_own_script(fitting, outcome)
+        if fitting and self.case.script and not bug.is_crash and not self._has_unlisted_hit(outcome, in_own_script):
+            return [sighting for sighting in fitting if sighting in in_own_script or _is_of_no_key(sighting, bug)]
         return [sighting for sighting in fitting if sighting.shows(bug) or sighting in in_own_script]
+
+    def _has_unlisted_hit(self, outcome: Outcome, listed: Sequence[BugSighting]) -> bool:
+        """Return whether the script has shown the bug, but the verdict lists only the load's anomalies of that kind."""
+        record = RunFolder(Path(outcome.summary.store or "")).record()
+        if listed or record is None:
+            return False
+        return bool(script_sightings(record, outcome.summary, _history_of(outcome), self.case.bug))
 
     def _in_own_script(self, sightings: Sequence[BugSighting], outcome: Outcome) -> list[BugSighting]:
         """Return those sightings that are about a key or a task on which this run has played the case's script."""
@@ -251,6 +262,11 @@ class Repetition:
         found = self.case.found
         now = f"{self.rate.hits} of {amount(self.rate.tries, found.unit)}"
         return f"{now}; before, {found.rate}" if found.hits else f"{now}; its rate is unknown"
+
+
+def _is_of_no_key(sighting: BugSighting, bug: Bug) -> bool:
+    """Return whether a sighting shows a bug on no key, such as an outage. The script may have caused that."""
+    return sighting.anomaly.key is None and sighting.shows(bug)
 
 
 def _holds_at_fault(lines: Lines) -> bool:

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.generated import recoveries
 from kingslayer.harness.bugs.bug import Bug
@@ -42,6 +43,23 @@ def test_the_mark_of_another_case_does_not_excuse_the_own_script():
     case = case_of_forgotten_renewal()
     other = case._replace(bug=Bug(promises=(EXCLUSION,), requests=("extend",)), known="T-1")
     assert tried_once(case, [other.as_known()]).answer == "back"
+
+
+@pytest.mark.parametrize("has_script_failed", [False, True])
+def test_a_bug_of_the_load_is_not_the_bug_of_the_script(has_script_failed):
+    """The verdict lists only the load's anomaly, which breaks the same promise."""
+    case = case_of_forgotten_renewal()
+    (failed,) = tried_once(case).outcomes
+    of_load = replace(failed.summary.anomalies[0], key="k0")
+    if not has_script_failed:
+        correct = json.loads(case.config.options["case"]) | {"unstored": {}}
+        case = case._replace(config=replace(case.config, options=case.config.options | {"case": json.dumps(correct)}))
+    (played,) = tried_once(case).outcomes
+    assert bool(played.summary.anomalies) == has_script_failed
+
+    repetition = Repetition(case, case.config, luck_max=0.01)
+    repetition.add(Outcome(repetition.begin_run(), replace(played.summary, verdict="invalid", anomalies=(of_load,))))
+    assert (len(repetition.hits), len(repetition.others)) == ((1, 0) if has_script_failed else (0, 1))
 
 
 def test_a_condition_that_the_script_cannot_meet_proves_no_fix():
