@@ -8,6 +8,7 @@ from typing import Final
 
 from kingslayer.harness.session.outcome import Outcome, is_judged
 from kingslayer.history.checks import Check, CheckResult
+from kingslayer.options.limits import cut
 from kingslayer.reports.results import Gap
 from kingslayer.reports.words import amount
 
@@ -23,7 +24,8 @@ _SEEN: Final = {
     "recovery": "a node did not serve",
     "delivery": "a task was missing",
 }
-"""What each check has seen if it is excused. The name of the check alone would tell a reader nothing."""
+"""What each check has seen if it is excused. Any other check gives an example, because its name tells nothing."""
+EXAMPLE_CHARS_MAX: Final = 200
 
 
 def excuses_of(outcomes: Iterable[Outcome]) -> dict[str, list[tuple[Outcome, Check]]]:
@@ -39,8 +41,12 @@ def excused(outcomes: Iterable[Outcome]) -> str:
     """Return a phrase such as "a server exited (3 times), a replica stayed behind (1 time)"."""
     phrases = []
     for name, used in excuses_of(outcomes).items():
-        seen = _SEEN.get(name, f'the check "{name}" saw a violation')
-        phrases.append(f"{seen} ({amount(len(used), 'time')})")
+        if name in _SEEN:
+            phrases.append(f"{_SEEN[name]} ({amount(len(used), 'time')})")
+        else:
+            _, example = used[0]
+            more = f" (and {len(used) - 1:,} more of this kind)" if used[1:] else ""
+            phrases.append(f"{cut(example.why, EXAMPLE_CHARS_MAX)}{more}")
     return ", ".join(phrases)
 
 

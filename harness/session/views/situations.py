@@ -45,7 +45,10 @@ def unreached(result: SessionResult) -> list[Untested]:
     whole = {record.system for record in result.records if record.is_whole}
     lines = []
     for system, rows in situation_rows(result).items():
-        missed = [row for row in rows if not row.reached]
+        sizes = {outcome.config.nodes for outcome in result.outcomes if outcome.combination[0] == system}
+        # A single server has no leader to lose, so the situations of replicas are nothing that it lacks.
+        beyond_reach = {row.sentence for row in ROWS if not row.is_of_one_node} if sizes == {1} else set()
+        missed = [row for row in rows if not row.reached and row.sentence not in beyond_reach]
         if missed and system in whole:
             more = f", and {len(missed) - 1} more" if missed[1:] else ""
             lines.append(Untested(f'the situation "{missed[0].sentence}"{more}', f"needs {missed[0].needs}"))

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from kingslayer.harness.session.findings import FoundBug
 from kingslayer.harness.session.record import RecordedTest
 from kingslayer.harness.session.result import SessionResult
 from kingslayer.harness.session.suite.entry import LEFT, Function
@@ -52,9 +53,22 @@ def finding_lines(result: SessionResult) -> list[str]:
         "not reached": [f"{what}: {change}" for what, change in unreached(result)],
     }
     headline = f"{phrases.LABELS[result.status].capitalize()}. {phrases.headline(result)}"
-    found = [f"found: {finding.line()}" for finding in result.new]  # no limit may hide a new bug
+    found = [f"found: {line}" for line in _told_apart(result.new)]  # no limit may hide a new bug
     summary = [headline, *found, *phrases.listed(by_category, phrases.CHAT_ITEMS_MAX)]
     return [one_line(cut(line, _LINE_CHARS_MAX)) for line in summary]
+
+
+def _told_apart(bugs: Sequence[FoundBug]) -> Iterator[str]:
+    """Yield a line for each bug. Bugs with one title also name their promises, or else an example."""
+    for found in bugs:
+        namesakes = [other for other in bugs if other.title == found.title and other is not found]
+        broken = found.bug.promises if found.bug else ()
+        if not namesakes:
+            yield found.line()
+        elif all(other.bug and other.bug.promises != broken for other in namesakes):
+            yield f"{found.line()}; it breaks {', '.join(broken)}"
+        else:
+            yield f"{found.line()}; for example, {found.example}"
 
 
 def coverage_lines(result: SessionResult, *, is_short: bool = False) -> list[str]:

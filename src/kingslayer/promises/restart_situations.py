@@ -55,6 +55,7 @@ def _situation(first: Ending, second: Ending) -> Situation:
         needs="locks, elections, leases or tasks that outlast a restart",
         episode="",
         detect=partial(_successions, first, second),
+        is_of_one_node=True,
     )
 
 

@@ -147,6 +147,7 @@ class Situation(NamedTuple):
         scenario: the scenario that plays its `episode`, which is conditions, or the name of a play over a store.
         needs: what a system needs for it, besides the fault `family`.
         detect: returns how often a run has reached it.
+        is_of_one_node: a single server can reach it, too.
     """
 
     name: str
@@ -157,6 +158,7 @@ class Situation(NamedTuple):
     episode: str
     detect: Callable[[RunFacts], int]
     next_need: NextNeed | None = None
+    is_of_one_node: bool = False
 
     def still_needs(self, counted: Mapping[str, int]) -> str:
         """Return what it needs, without asking for anything that these counts of the check `scenario` have shown."""
@@ -166,10 +168,19 @@ class Situation(NamedTuple):
 
 
 def situation(
-    sentence: str, *, scenario: str, episode: str, family: str, needs: str, next_need: NextNeed | None = None
+    sentence: str,
+    *,
+    scenario: str,
+    episode: str,
+    family: str,
+    needs: str,
+    next_need: NextNeed | None = None,
+    is_of_one_node: bool = False,
 ) -> Callable[[Callable[[RunFacts], int]], Situation]:
     """Turn a detector into a situation that has the detector's name."""
-    return lambda detect: Situation(detect.__name__, sentence, scenario, family, needs, episode, detect, next_need)
+    return lambda detect: Situation(
+        detect.__name__, sentence, scenario, family, needs, episode, detect, next_need, is_of_one_node
+    )
 
 
 def counts(situations: Iterable[Situation], run: RunFacts) -> dict[str, int]:

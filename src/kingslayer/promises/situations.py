@@ -175,6 +175,7 @@ def large_catch_ups(run: RunFacts) -> int:
     episode="large+restart",
     family="kill",
     needs=_LARGE,
+    is_of_one_node=True,
 )
 def large_restarts(run: RunFacts) -> int:
     """A node that goes on running could give the others what they fail to read."""
@@ -193,6 +194,7 @@ def large_restarts(run: RunFacts) -> int:
     episode="leader+failed",
     family="crash-point",
     needs="a server that writes to its folder",
+    is_of_one_node=True,
 )
 def recovered_disks(run: RunFacts) -> int:
     """If the servers went on, a client must ask for what they acknowledged meanwhile, and otherwise for older state."""
@@ -249,6 +251,7 @@ def removed_nodes_running(run: RunFacts) -> int:
     episode="",
     family="crash-point",
     needs="a server that writes to its folder",
+    is_of_one_node=True,
 )
 def crashes_in_writes(run: RunFacts) -> int:
     """The scenario's own faults are its episode."""

@@ -3,12 +3,14 @@
 import re
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from kingslayer.harness.session.record import read_record
 from kingslayer.harness.session.result import result_of
 from kingslayer.harness.session.suite.entry import LEFT, UNFIT
 from kingslayer.harness.session.suite.selection import FREE_PLACES_MIN
-from kingslayer.harness.session.views.situations import situation_rows
-from kingslayer.promises.situations import skewed_failovers
+from kingslayer.harness.session.views.situations import situation_rows, unreached
+from kingslayer.promises.situations import large_restarts, skewed_failovers, stale_leader_asked
 from tests.core_workloads import CORE_WORKLOADS
 
 pytest_plugins = ["pytester"]
@@ -73,6 +75,19 @@ def test_the_page_shows_each_situation_as_reached_or_says_what_it_needs(pytester
     (rows,) = situation_rows(result_of(read_record(Path("store/latest-session").resolve()))).values()
     assert {row.sentence: row.reached for row in rows if not row.needs} == {skewed_failovers.sentence: {"register": 1}}
     assert all(row.sentence in Path("store/latest-session/results.html").read_text() for row in rows)
+
+
+def test_a_single_server_is_not_said_to_lack_a_cut_off_leader(pytester):
+    """Only the line at the top of the page leaves the situations of replicas out."""
+    words = ("--cluster-time-limit=1", "-k", "leader-under-fire-register")
+    pytester.runpytest(*ONE, *words)
+    record = replace(read_record(Path("store/latest-session").resolve()), is_whole=True)
+    (rows,) = situation_rows(result_of(record)).values()
+    assert not rows[0].reached
+    assert rows[0].sentence == stale_leader_asked.sentence
+
+    (line,) = unreached(result_of(record))
+    assert large_restarts.sentence in line[0]
 
 
 def test_a_simulated_test_has_the_same_history_alone(pytester):
