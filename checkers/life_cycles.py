@@ -63,24 +63,24 @@ def is_of_cycle(key: Any) -> bool:
     return isinstance(key, str) and key.startswith(PREFIX)
 
 
-def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, is_named: bool) -> list[Cycle]:
+def cycles_of(fs: Sequence[str], *, expires: bool, has_successors: bool, named: Sequence[str]) -> list[Cycle]:
     """Return every combination of a state that a service's holds can reach with an operation of their holder.
 
     Args:
         expires: whether a run can wait for a hold to expire.
         has_successors: whether another client can get what has expired.
-        is_named: whether a request names its grant, so that it may be sent after the grant has ended.
+        named: the operations that name their grant, so that they may be sent after the grant has ended.
     """
     can_be_taken_over = expires and has_successors
-    reachable = {
-        State.TAKEN: can_be_taken_over,
-        State.HELD: True,
-        State.FINISHED: is_named,
-        State.EXPIRING: expires,
-        State.EXPIRED: expires,
-        State.RETAKEN: can_be_taken_over and is_named,
+    fs_by_state = {
+        State.TAKEN: fs if can_be_taken_over else (),
+        State.HELD: fs,
+        State.FINISHED: named,
+        State.EXPIRING: fs if expires else (),
+        State.EXPIRED: fs if expires else (),
+        State.RETAKEN: named if can_be_taken_over else (),
     }
-    cycles = [Cycle(state, f) for state, can_reach in reachable.items() if can_reach for f in fs]
+    cycles = [Cycle(state, f) for state, of_state in fs_by_state.items() for f in of_state]
     return [Cycle(State.TAKEN, NOTHING), *cycles] if can_be_taken_over else cycles
 
 

@@ -106,9 +106,11 @@ class Ledger:
         self._usual_timeout_s = timeout_s if can_choose_timeouts else math.inf
         self._unknown_timeout_s: float | None = None  # the longest that a claim of unknown outcome has asked for
         self._expires = expires
-        needed = (promises.FENCED_REPORTS, promises.EXCLUSION, promises.FINAL_COMPLETION)
         # A queue that hands out duplicates may still honour the first claim.
-        self._is_fenced = all(promise in self.promised for promise in needed)
+        has_one_worker = promises.EXCLUSION in self.promised and promises.FINAL_COMPLETION in self.promised
+        self._fenced = [
+            f for f in ("complete", "fail") if has_one_worker and self.promised.covers(promises.FENCED_REPORTS, f)
+        ]
 
     def note_request(self, f: str, task: str | None, value: Any, outcome: EventType, sent_s: float) -> None:
         """Note when a request was sent, and which timeout it asked for. `task` is the task that it names or got."""
@@ -148,7 +150,7 @@ class Ledger:
         # The outcome "fail" means that the request certainly had no effect, unlike the operation `fail`.
         if outcome == "fail":
             return
-        if is_former_worker and self._is_fenced:
+        if is_former_worker and f in self._fenced:
             entry.has_late_completion |= (f, outcome) == ("complete", "ok")
             return
 
@@ -175,7 +177,7 @@ class Ledger:
         """Return how many of its attempts a task still has, by the answers that workers got."""
         entry = self.entries[task.id]
         used = len(entry.attempts)
-        if not self._is_fenced and used > 1:  # the failure of a former worker may have cost one more
+        if "fail" not in self._fenced and used > 1:  # the failure of a former worker may have cost one more
             used += sum(entry.failures)
         return self.attempts_allowed(task) - used
 
@@ -271,4 +273,4 @@ class Ledger:
         if self.keeps_dead_tasks or self._features.redelivery_s is None or promises.SINGLE_DELIVERY in self.promised:
             return False
         # Three attempts are a common limit, and the failure of a former worker may have cost one.
-        return len(entry.attempts) == 1 or (len(entry.attempts) == 2 and self._is_fenced)
+        return len(entry.attempts) == 1 or (len(entry.attempts) == 2 and "fail" in self._fenced)

@@ -138,7 +138,7 @@ class TaskSpecification:
     """
 
     def __init__(self, promised: Promised, redelivery_s: float | None) -> None:
-        self.rules = [rule for rule in RULES if rule.unless not in promised.facts]
+        self.rules = [rule for rule in RULES if not promised.is_true_of(rule.unless, rule.request)]
         # An abandoned task becomes due only if claims have a known timeout that is short enough for a run.
         self._has_timeout = SHORT_TTL in promised.facts
         self._dispatch_ns = max(DISPATCH_S, redelivery_s or 0) * SECOND_NS + GRACE_NS

@@ -80,13 +80,13 @@ def test_a_call_finds_its_hold_in_one_state(done, states):
 )
 def test_the_service_decides_which_states_there_are(expires, has_successors, is_named, states):
     """A hold that another client takes has one more cycle: its holder does nothing."""
-    cycles = cycles_of(["release"], expires=expires, has_successors=has_successors, is_named=is_named)
+    cycles = cycles_of(["release"], expires=expires, has_successors=has_successors, named=["release"] * is_named)
     assert sorted(each.state for each in cycles) == sorted(states)
 
 
 def test_the_verdict_names_what_occurred(wording):
     """Each state is a check with its counts."""
-    cycles = cycles_of(["extend", "release"], expires=True, has_successors=True, is_named=False)
+    cycles = cycles_of(["extend", "release"], expires=True, has_successors=True, named=[])
     done = [take(0, 0), call("extend", 1), call("extend", 2), call("release", 3), take(1, 11), call("extend", 12)]
     verdict = LifeCycles(cycles, lives).check(history(done))
     assert [check.counts for check in verdict.checks] == [{"extend": 2, "release": 1}, {NOTHING: 1, "extend": 1}, {}]
@@ -113,7 +113,7 @@ def test_a_note_says_when_holds_come_back_late(wording):
 
 def test_a_missing_cycle_withholds_the_verdict_only_where_it_is_required():
     """A life cycle is required only in a run without faults, and for states that an event shows."""
-    cycles = cycles_of(["release"], expires=True, has_successors=False, is_named=False)
+    cycles = cycles_of(["release"], expires=True, has_successors=False, named=[])
     held, expired = [take(0, 0), call("release", 1)], [take(1, 2), call("release", 20, process=1)]
     required = LifeCycles(cycles, lives, is_required=True)
     assert required.check(history([held])).status == "unknown"

@@ -126,7 +126,7 @@ def _states(operations: HoldOperations, plan: FaultPlan) -> dict[str, list[str]]
         states["renewed"] = [take_long, line("a", operations.renew)]
     if operations.end:
         states["released"] = [take_long, line("a", operations.end)]
-    if operations.end and operations.is_named and operations.is_contended:
+    if operations.end in operations.named and operations.is_contended:
         states["handed over"] = [*states["released"], operations.rival("b", "ttl=long")]
         states["handed over and released again"] = [*states["handed over"], line("a", operations.end)]
     if plan.awaits_expiry:

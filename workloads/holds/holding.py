@@ -369,13 +369,14 @@ class HoldingWorkload(ABC):
             look=first_supported(look),
             end=first_supported(self.end),
             calls=lambda f, key, ttl_s: [request(f, key, ttl_s)],
-            is_named=NAMED_GRANTS in facts and bool(first_supported(self.end)),
+            names_grants=NAMED_GRANTS in facts and bool(first_supported(self.end)),
+            unnamed=self.features.not_for.get(NAMED_GRANTS, ()),
             is_portable=PORTABLE_GRANTS in facts,
             renews_longer=LONGER_RENEWALS in facts,
         )
 
         expires = self.features.expires and self.ttl_s <= AWAITED_S
-        cycles = cycles_of(operations.of_holder, expires=expires, has_successors=True, is_named=operations.is_named)
+        cycles = cycles_of(operations.of_holder, expires=expires, has_successors=True, named=operations.named)
         if expires and LOCK_FINAL_EXPIRY in self._promised:
             # The service promises that an expiry is final, so also send requests long after one.
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]

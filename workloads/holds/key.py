@@ -239,7 +239,7 @@ class HoldKey(Target):
             mark = FORMER
         elif grant.is_ended:
             mark = AGAIN
-        if mark and not operations.is_named:  # the request could not say which grant it means
+        if mark and request.f not in operations.named:  # the request could not say which grant it means
             return False
 
         await self._ask(client, request, grant, mark)

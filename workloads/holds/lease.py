@@ -160,9 +160,7 @@ class LeaseWorkload:
         """Return the scripts that try each operation in each state of a lease, or that let operations race."""
         operations = self._operations()
         can_await_expiry = self._ttl_s <= AWAITED_S
-        cycles = cycles_of(
-            operations.of_holder, expires=can_await_expiry, has_successors=False, is_named=operations.is_named
-        )
+        cycles = cycles_of(operations.of_holder, expires=can_await_expiry, has_successors=False, named=operations.named)
         if self._promised.can_test(LEASE_FINAL_EXPIRY):
             # The service promises that an expiry is final, so also send requests long after one.
             cycles += [Cycle(State.LONG_EXPIRED, f) for f in operations.of_holder if f != operations.end]
@@ -183,7 +181,7 @@ class LeaseWorkload:
             end="revoke" if can_revoke else "",
             calls=self._calls_to_create,
             is_contended=False,
-            is_named=can_revoke,
+            names_grants=can_revoke,
             is_portable=True,
         )
 

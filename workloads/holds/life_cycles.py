@@ -100,11 +100,12 @@ def _takeovers(operations: HoldOperations, cycle: Cycle) -> Iterator[Script]:
         return
 
     # The successor renews once, and goes silent. The renewals of a former holder must not keep its hold alive.
-    late_renewal = Cycle(State.FINISHED if operations.is_named else State.TAKEN, operations.renew)
+    is_named = operations.renew in operations.named
+    late_renewal = Cycle(State.FINISHED if is_named else State.TAKEN, operations.renew)
     former_renews = line("a", operations.renew, "meanwhile")
     yield script(
         take,
-        line("a", operations.end) if operations.is_named else "wait until expiring",
+        line("a", operations.end) if is_named else "wait until expiring",
         successor,
         line("b", operations.renew),
         together("wait until expiring", former_renews),

@@ -18,7 +18,7 @@ class HoldOperations:
         look: lets any client see who has a key.
         calls: returns the calls that get a hold, from the operation, the key and the time to live.
         is_contended: other clients can ask for the same key. Otherwise the hold belongs to no client, as a lease.
-        is_named: a request says which grant it is about, so it may be sent after the grant has ended.
+        names_grants: requests say which grant they are about, except those in `unnamed`.
         is_portable: any client can send a request about a grant.
         renews_longer: a renewal can ask for a longer time to live.
     """
@@ -31,7 +31,8 @@ class HoldOperations:
     end: str
     calls: Callable[[str, str, float], Sequence[Call]]
     is_contended: bool = True
-    is_named: bool
+    names_grants: bool
+    unnamed: Sequence[str] = ()
     is_portable: bool
     renews_longer: bool = False
 
@@ -44,6 +45,11 @@ class HoldOperations:
     def of_holder(self) -> list[str]:
         """The operations about a grant."""
         return [f for f in (self.renew, self.end, self.check) if f]
+
+    @property
+    def named(self) -> list[str]:
+        """The operations that say which grant they are about, so that they may be sent after the grant has ended."""
+        return [f for f in self.of_holder if self.names_grants and f not in self.unnamed]
 
     @property
     def arguments(self) -> dict[str, tuple[str, ...]]:

@@ -61,7 +61,7 @@ def returns(operations: HoldOperations, *, expires: bool) -> list[Script]:
         scripts.append(script(take, "wait until overdue", line("a", operations.check or operations.renew)))
 
     # A client releases its key and takes it again. Requests about the old grant must not affect the new one.
-    stale_fs = operations.of_holder if operations.is_named and operations.is_contended else ()
+    stale_fs = operations.named if operations.is_contended else ()
     for f in stale_fs:
         reuse = [take, line("a", operations.end), line("a", f), operations.rival("a", "until granted")]
         keep = together("wait until settled", line("a", operations.renew, "meanwhile"), *operations.probes("meanwhile"))
@@ -121,7 +121,7 @@ def _races(operations: HoldOperations, state: GrantState) -> list[list[str]]:
 def _racing_steps(operations: HoldOperations, state: GrantState) -> list[str]:
     """Return what the first holder, a second client and a rival send at once."""
     # After a release, a request is possible only if it says which grant it is about.
-    fs = operations.of_holder if state is not GrantState.FREE or operations.is_named else []
+    fs = operations.named if state is GrantState.FREE else operations.of_holder
     # The second client needs a grant: its own as the successor, or else that of the holder, as a twin.
     is_successor = state is GrantState.TAKEN
     pairs = [(f, "") for f in fs]

@@ -43,7 +43,7 @@ class HoldScripts(ScriptSource):
         self.of_outsiders = [f for f in self.operations if f not in operations.of_holder or not operations.is_contended]
         self.changes = [f for f in (operations.take, operations.renew, operations.end) if f]
         self.renewal = operations.renew
-        self.holds_many = operations.is_named or operations.is_portable
+        self.holds_many = operations.end in operations.named or operations.is_portable
         self.by_role = operations
         self._numbers = itertools.count(1)
         if not operations.is_contended:  # a lease has no successor that could measure how late it expires
@@ -93,7 +93,7 @@ class HoldScripts(ScriptSource):
         operations = self.by_role
         if request.actor != ANY and request.f not in (*self.takes, *operations.of_holder):
             raise UsageError(f"{request.f} is about no grant", f"write `{ANY}: {request.f}`")
-        if request.grant == "former" and not operations.is_named:
+        if request.grant == "former" and request.f not in operations.named:
             raise UsageError("a request cannot name a former grant", 'if it can, add "named_grants" to `promises`')
 
         # The first request must be the grant, and no later one may be.

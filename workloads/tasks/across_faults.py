@@ -58,13 +58,13 @@ def backlog(operations: TaskOperations) -> list[Script]:
 
 def each_report(operations: TaskOperations) -> list[Script]:
     """Return each report of the first worker after the fault, in each state in which its claim has ended."""
-    if not operations.can_repeat:
-        return []
     setups = [[_LONG_CLAIM, "a: complete"]]
     if operations.retries:
         setups += [[_LONG_CLAIM, "a: fail"], [_LONG_CLAIM, "a: fail", claim("b", "ttl=long")]]
     return [
-        script(*setup, "fault", f"a: {f}", OBSERVE, operations.status) for setup in setups for f in operations.reports
+        script(*setup, "fault", f"a: {f}", OBSERVE, operations.status)
+        for setup in setups
+        for f in operations.repeatable
     ]
 
 

@@ -53,7 +53,7 @@ class _Draft:
         elif chance > 0.8:
             self.lines.append(random.choice((operations.status, "any: submit")))
         else:
-            worker = random.choice(self._workers) if operations.is_fenced else self._workers[-1]
+            worker = random.choice(self._workers) if operations.fenced == operations.reports else self._workers[-1]
             f = random.choice(operations.reports)
             self.lines.append(f"{worker}: {f}")
             if f != "heartbeat":

@@ -46,12 +46,13 @@ def expired(operations: TaskOperations, cycles: Sequence[Cycle], moments: Sequen
 
 def after_failure(operations: TaskOperations) -> Iterator[Script]:
     """Yield the life cycles whose report must find the task back in the queue, or dead."""
-    if operations.can_repeat and "fail" in operations.reports:
-        for f in operations.reports:
+    if "fail" in operations.reports:
+        for f in operations.repeatable:
             status = operations.status if f == "complete" else ""
             yield script(claim("a"), "a: fail", status, f"a: {f}", cycles=(Cycle(State.FINISHED, f),))
-    if operations.expires and operations.is_fenced:
-        yield script(*_between_claims(operations), *operations.each_report("a"), operations.status)
+    if operations.expires and operations.fenced:
+        late_reports = [f"a: {f}" for f in reversed(operations.fenced)]  # the heartbeat ends no claim, so it is first
+        yield script(*_between_claims(operations), *late_reports, operations.status)
 
     keeps_dead_tasks = promises.EXACT_RETRIES in operations.promised and operations.status
     if promises.SINGLE_END in operations.promised and keeps_dead_tasks and "fail" in operations.reports:
@@ -68,10 +69,10 @@ def stale_heartbeats(operations: TaskOperations) -> Iterator[Script]:
     if operations.expires:
         reaped = [claim("a"), "wait until returned +0.2", "a: heartbeat"]
         yield script(*reaped, heartbeats, cycles=(Cycle(State.EXPIRED, "heartbeat"),))
-    if operations.expires and operations.is_fenced:
+    if operations.expires and "heartbeat" in operations.fenced:
         yield script(claim("a"), claim("b"), heartbeats)
         yield script(*_between_claims(operations), "a: heartbeat", heartbeats)
-    if operations.can_repeat and operations.retries:
+    if "heartbeat" in operations.repeatable and operations.retries:
         yield script(claim("a"), "a: fail", "a: heartbeat", heartbeats, cycles=(Cycle(State.FINISHED, "heartbeat"),))
 
 
@@ -79,7 +80,7 @@ def failed_long_claims(operations: TaskOperations) -> Iterator[Script]:
     """Yield the scripts in which a timeout cannot be what brings a failed task back."""
     failed = [claim("a", "ttl=long"), "a: fail"]
     yield script(*failed, COMES_BACK)
-    if operations.can_repeat and "heartbeat" in operations.reports:
+    if "heartbeat" in operations.repeatable:
         yield script(*failed, "a: heartbeat", COMES_BACK)
 
 
@@ -113,7 +114,7 @@ def _of_promises(operations: TaskOperations) -> Iterator[Script]:
         yield script(claim("a", "retries=1"), claim("b"), together("wait until returned +1", CLAIMS_MEANWHILE))
     elif operations.expires:
         yield script(claim("a"), claim("b"), COMES_BACK)
-    if operations.expires and operations.is_fenced:
+    if operations.expires and "complete" in operations.fenced:
         # The former worker's completion must not end the task.
         yield script(claim("a"), claim("b"), "a: complete", COMES_BACK)
     if promises.RETRY_LIMIT in promised:

@@ -25,13 +25,13 @@ class TaskOperations:
 
     Attributes:
         expires: an abandoned task comes back soon enough for a run to wait.
-        can_repeat: a worker may report on a claim that it has ended.
+        repeatable: the reports that a worker may send about a claim that it has ended.
     """
 
     reports: list[str]
     promised: Promised
     expires: bool
-    can_repeat: bool
+    repeatable: list[str]
 
     @property
     def status(self) -> str:
@@ -44,9 +44,9 @@ class TaskOperations:
         return promises.RETRY in self.promised
 
     @property
-    def is_fenced(self) -> bool:
-        """Whether the report of a former worker changes nothing."""
-        return promises.FENCED_REPORTS in self.promised
+    def fenced(self) -> list[str]:
+        """The reports that change nothing if a former worker sends them."""
+        return [f for f in self.reports if self.promised.covers(promises.FENCED_REPORTS, f)]
 
     def each_report(self, actor: str, words: str = "") -> list[str]:
         """Return a line for each report of an actor. The heartbeat is first, because it ends no claim."""

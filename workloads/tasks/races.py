@@ -52,7 +52,7 @@ def reuse(operations: TaskOperations) -> Iterator[Script]:
     # If a late report has completed the new task, only a task that must come back shows that.
     ending = "b: fail" if "fail" in operations.reports else ""
     for f in operations.reports:
-        late_report = f"a: {f}" if operations.is_fenced else ""
+        late_report = f"a: {f}" if f in operations.fenced else ""
         # The pause makes the timer of the first claim fire during the second one.
         first_use = [claim("a"), "a: complete", late_report, "wait until aged"]
         second_use = [
@@ -88,7 +88,7 @@ def _pairs(operations: TaskOperations, standing: ClaimState, twins: Collection[s
     """Return what the first worker and another client send at once. An empty line leaves the race to the rival."""
     promised = operations.promised
     has_ended = standing in (ClaimState.FAILED, ClaimState.COMPLETED)
-    fs = operations.reports if operations.can_repeat or not has_ended else []
+    fs = operations.repeatable if has_ended else operations.reports
     reports = [f"a: {f}" for f in fs]
     pairs = [("", "d: claim")]
     if standing is ClaimState.TAKEN:

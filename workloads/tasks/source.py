@@ -54,7 +54,7 @@ class TaskScripts(ScriptSource):
     ) -> None:
         promised = board.ledger.promised
         reports = [f for f in REPORTS if features.has_method("tasks", f)]
-        is_named = promises.NAMED_GRANTS in promised and not features.is_at_most_once
+        named = [f for f in reports if promised.covers(promises.NAMED_GRANTS, f) and not features.is_at_most_once]
         expires = comes_back and promises.REDELIVERY in promised
         late_s = max(DISPATCH_S, features.redelivery_s or 0)
         delay_s = max(late_s, features.redelivery_s or RETURN_S)
@@ -62,20 +62,20 @@ class TaskScripts(ScriptSource):
         if "timeouts" not in features:
             times.longest_s = timeout_s
             times.briefest_s = timeout_s
-        super().__init__(options, cycles_of(reports, expires=expires, has_successors=True, is_named=is_named), times)
+        super().__init__(options, cycles_of(reports, expires=expires, has_successors=True, named=named), times)
 
         self.operations = _arguments(features, reports, promised)
         self.of_outsiders = [f for f in self.operations if f not in (*reports, DISCONNECT)]
         self.changes = ["claim", "submit", *reports]
         self.has_attempt_limit = features.attempts_max is not None
         self.holds_many = expires and not features.needs_connection
-        can_repeat = is_named or promises.SINGLE_END in promised
-        self._operations = TaskOperations(reports, promised, expires, can_repeat)
+        repeatable = reports if promises.SINGLE_END in promised else named
+        self._operations = TaskOperations(reports, promised, expires, repeatable)
         self._numbers = itertools.count(1)
         self._board = board
         # A twin's report may lose its race, so the queue must refuse and ignore reports about a replaced claim.
-        is_fenced = self._operations.is_fenced and promises.OWNER_CHECK in promised
-        has_twins = is_fenced and PORTABLE_GRANTS in promised.facts and not features.is_at_most_once
+        self._refused = [f for f in self._operations.fenced if promised.covers(promises.OWNER_CHECK, f)]
+        has_twins = bool(self._refused) and PORTABLE_GRANTS in promised.facts and not features.is_at_most_once
         self._dispatcher = Dispatcher(board, features, has_twins=has_twins)
         # Some mistakes show only if the store is nearly empty. And the dispatcher must work through any backlog.
         board.is_lean = self.mode in (Mode.FAULTS, Mode.RACES)
@@ -244,12 +244,11 @@ class TaskScripts(ScriptSource):
         After a twin's failure, a queue may acknowledge the worker's own report, and ignore it. So a twin fails a task
         only if the queue was seen to refuse such reports.
         """
-        reports = self._operations.reports
         if not self._dispatcher.has_twins:
             return []
-        if all(self._dispatcher.refuses_after_failure.get(f) for f in reports):
-            return reports
-        return [f for f in reports if f != "fail"]
+        if all(self._dispatcher.refuses_after_failure.get(f) for f in self._operations.reports):
+            return self._refused
+        return [f for f in self._refused if f != "fail"]
 
 
 def _arguments(features: Features, reports: Sequence[str], promised: Promised) -> dict[str, Sequence[str]]:

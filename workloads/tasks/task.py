@@ -407,7 +407,8 @@ class ScriptTask(Target):
 
         Return None if the report must not be sent, because the queue need not tell its claim from another one.
         """
-        is_named = promises.NAMED_GRANTS in self._promised and not self._dispatcher.features.is_at_most_once
+        promised = self._promised
+        is_named = promised.covers(promises.NAMED_GRANTS, request.f) and not self._dispatcher.features.is_at_most_once
         later_claims = self._claims[self._claims.index(claimed) + 1 :]
         if reclaims := [other.claim for other in later_claims if other.process == claimed.process]:
             is_distinct = reclaims[0].epoch == UNNUMBERED or reclaims[0].epoch != claimed.claim.epoch
@@ -416,8 +417,8 @@ class ScriptTask(Target):
 
         if not claimed.ended_by:
             return {}
-        is_reused = claimed.claim.task != self.name and promises.FENCED_REPORTS in self._promised
-        return AGAIN if is_named or is_reused or promises.SINGLE_END in self._promised else None
+        is_reused = claimed.claim.task != self.name and promised.covers(promises.FENCED_REPORTS, request.f)
+        return AGAIN if is_named or is_reused or promises.SINGLE_END in promised else None
 
     async def _send_report(
         self, client: ScriptClient, claimed: _Claimed, request: ScriptRequest, mark: dict[str, Any]

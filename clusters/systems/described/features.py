@@ -2,14 +2,13 @@
 
 Throughout, `raw` is a facet's table of HTTP requests, by method name.
 
-Three promises are inferred here. NAMED_GRANTS: a request about an old grant does not affect the same client's new one.
-PORTABLE_GRANTS: one client can use the grant of another. FENCED_REPORTS: a former worker's report changes nothing. The
-parts in ON_REQUEST, such as `heartbeat`, are not expected even of a complete service.
+What a holder's request can do is inferred from that request alone, so one more request takes no check from another.
+The parts in ON_REQUEST, such as `heartbeat`, are not expected even of a complete service.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -21,10 +20,12 @@ from kingslayer.api.features import (
     LONGER_RENEWALS,
     NAMED_GRANTS,
     ON_REQUEST,
+    OWNER_CHECK,
     PORTABLE_GRANTS,
     Features,
+    full_names,
 )
-from kingslayer.api.optional_parts import facets_with_parts, parts_of
+from kingslayer.api.optional_parts import OPTIONAL_PARTS, facets_with_parts, parts_of
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
 from kingslayer.primitives import roles
@@ -32,7 +33,6 @@ from kingslayer.primitives.catalog import BUILT_IN, functions_of, has_sessions
 from kingslayer.primitives.lock import LOCK, LOCK_FINAL_EXPIRY
 from kingslayer.primitives.primitive import Trait
 from kingslayer.primitives.registry import resolve
-from kingslayer.primitives.tasks import TASKS
 
 PAGE: Final = "`kingslayer docs features`"
 SESSION: Final = "session"
@@ -87,6 +87,8 @@ def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str
             requests.pop(facet, None)
         if mistake := declared.mistake(facet):
             raise UsageError(f"{where} {mistake}", f"see {PAGE}")
+        if FINAL_EXPIRY in declared.without:  # later, this word alone may also be `with_lazy_expiry`'s
+            declared = replace(declared, without=[*dict.fromkeys((*declared.without, *full_names(facet, declared)))])
         by_facet[facet] = declared
     return by_facet
 
@@ -109,24 +111,20 @@ def with_lazy_expiry(features: Features) -> Features:
 
 def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> list[str]:
     """Return the parts that a facet's requests show. Raise UsageError if nothing says how long a hold lasts."""
-    optional_methods = [part for part in parts_of(facet) if part in functions_of(facet) and part != "watch"]
-    has_all_methods = all(name in raw or name in ON_REQUEST for name in optional_methods)
-    has_part = {name: name in raw for name in optional_methods}
+    has_part = {name: name in raw for name in _optional_methods(facet)}
     if facet == "tasks":
         has_part |= _parts_of_queue(raw)
-        # A queue with the whole task protocol has all the usual parts, whatever its requests send.
-        has_whole_protocol = has_all_methods and declared.has is None and has_part["epochs"]
-        if has_whole_protocol:
+        if _has_whole_protocol(facet, raw, declared):
             has_part |= {part: True for part in parts_of(facet) if part not in ON_REQUEST}
             has_part["server_ids"] = isinstance(_result(raw, "submit"), dict)
     elif facet in ("lock", "election"):
-        has_part["owner_check"] = _can_refuse(raw.get("release", raw.get("resign")))
+        has_part[OWNER_CHECK] = _can_refuse(raw.get("release", raw.get("resign")))
         # kingslayer emulates `watch` by polling `leader`.
         has_part |= {"watch": "leader" in raw, "terms": _returns(raw, "campaign", "term")}
 
         granting_methods = [name for name in roles.EXCLUSIVE_TAKES if name in raw]
         has_ttl = _sends(raw, _TTLS) or any(_returns(raw, name, "ttl_s") for name in granting_methods)
-        is_duration_known = has_all_methods or has_ttl or declared.ttl_s
+        is_duration_known = _has_all_methods(facet, raw) or has_ttl or declared.ttl_s
         if granting_methods and declared.expires and not is_duration_known:
             raise UsageError(
                 f"{where} does not say how long a hold lasts",
@@ -135,27 +133,65 @@ def _implied_parts(facet: str, raw: Mapping[str, Any], declared: Features, where
     return [part for part in parts_of(facet) if has_part.get(part)]
 
 
+def _optional_methods(facet: str) -> list[str]:
+    return [part for part in parts_of(facet) if part in functions_of(facet) and part != "watch"]
+
+
+def _has_all_methods(facet: str, raw: Mapping[str, Any]) -> bool:
+    return all(name in raw or name in ON_REQUEST for name in _optional_methods(facet))
+
+
+def _has_whole_protocol(facet: str, raw: Mapping[str, Any], declared: Features) -> bool:
+    """Return whether a queue has all the usual parts, whatever its requests send."""
+    has_epochs = facet == "tasks" and _returns(raw, "claim", "epoch")
+    return has_epochs and declared.has is None and _has_all_methods(facet, raw)
+
+
 def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Features, where: str) -> Features:
     """Return the declared features together with the parts and promises that the HTTP requests imply."""
     implied_parts = _implied_parts(facet, raw, declared, where)
     features = replace(declared, has=[*implied_parts, *(declared.has or ())], ends=declared.ends or "ttl")
-    if facet == "tasks" and "owner_check" not in features:
-        features = replace(
-            features, without=[*dict.fromkeys((*features.without, *_missing_owner_checks(raw, features)))]
-        )
+    if facet == "tasks" and OWNER_CHECK not in (declared.has or ()):
+        features = _with_checks_of_reports(raw, declared, features)
 
     # The promises below need a server that knows a holder by what its request says, and not by its session.
-    if "owner_check" not in features or SESSION in raw:
+    if OWNER_CHECK not in features or SESSION in raw:
         return features
 
-    implied_promises = [NAMED_GRANTS] if _names_grants(facet, raw) else []
+    implied = []
+    requests = _holder_requests(facet, raw)
+    placeholders = BUILT_IN[facet].grant_placeholders
+    exact = [name for name, request in requests.items() if _sends(request, placeholders) and _can_refuse(request)]
+    if exact and NAMED_GRANTS not in declared.promises:
+        implied.append(NAMED_GRANTS)
+        features = _only_for(exact, NAMED_GRANTS, requests, features)
     if _is_portable(facet, raw) and not features.needs_connection:
-        implied_promises.append(PORTABLE_GRANTS)
-    return (
-        replace(features, promises=[*dict.fromkeys((*implied_promises, *features.promises))])
-        if implied_promises
-        else features
-    )
+        implied.append(PORTABLE_GRANTS)
+    return replace(features, promises=[*dict.fromkeys((*implied, *features.promises))]) if implied else features
+
+
+def _with_checks_of_reports(raw: Mapping[str, Any], declared: Features, features: Features) -> Features:
+    """Return a queue's features with the reports that say who sends them, and with those that can also be refused."""
+    reports = _holder_requests("tasks", raw)
+    # The protocol `Tasks` states both promises for its own reports, of which `heartbeat` is none.
+    stated = ("complete", "fail") if _has_whole_protocol("tasks", raw, declared) else ()
+    named = [name for name, report in reports.items() if name in stated or _sends(report, _OWNERS)]
+    refusing = [name for name in named if name in stated or _can_refuse(reports[name])]
+
+    if FENCED_REPORTS not in (declared.has or ()):
+        features = _only_for(named, FENCED_REPORTS, reports, features)
+    if refusing:
+        return _only_for(refusing, OWNER_CHECK, reports, features)
+    return replace(features, has=[*dict.fromkeys((*(features.has or ()), FENCED_REPORTS))]) if named else features
+
+
+def _only_for(names: Sequence[str], promise: str, requests: Iterable[str], features: Features) -> Features:
+    """Return the features with a promise that holds for only some of a holder's requests."""
+    others = [name for name in requests if name not in names]
+    if not others:
+        return features
+    exceptions = [*dict.fromkeys((*features.not_for.get(promise, ()), *others))]
+    return replace(features, not_for={**features.not_for, promise: exceptions})
 
 
 def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) -> Features:
@@ -178,53 +214,30 @@ def _with_implied_times(facet: str, raw: Mapping[str, Any], features: Features) 
 
 
 def _is_portable(facet: str, raw: Mapping[str, Any]) -> bool:
-    """Return whether another client could use a grant, because each request of a holder says whose grant it is.
+    """Return whether another client could use a grant, because a release says whose grant it ends.
 
     A claim of a task is always portable. A leadership never is: its client remembers more than the grant contains.
     """
     if facet != "lock":
         return facet == "tasks"
-    placeholders = (*LOCK.grant_placeholders, "client")
-    return all(_sends(request, placeholders) for request in _holder_requests(facet, raw))
-
-
-def _missing_owner_checks(raw: Mapping[str, Any], features: Features) -> list[str]:
-    """Return what to add to `without` for a queue that lacks `owner_check`, judging by what its reports send.
-
-    With "owner_check" in `without`, the queue need not refuse a former worker's report, but FENCED_REPORTS is still
-    checked. Otherwise the queue is assumed not to tell its workers apart, and neither promise is checked.
-    """
-    reports = _holder_requests("tasks", raw)
-    if all(_sends(report, TASKS.grant_placeholders) for report in reports):
-        return ["owner_check"]  # the queue can recognize a former worker, so only the refusal is missing
-    if "owner_check" in features.without and not all(_sends(report, _OWNERS) for report in reports):
-        # The user has withdrawn only the refusal, but a server cannot ignore a former worker that it cannot recognize.
-        return [FENCED_REPORTS]
-    return []
-
-
-def _names_grants(facet: str, raw: Mapping[str, Any]) -> bool:
-    """Return whether each request of a holder names its grant and can be refused, so that old grants are told apart."""
-    placeholders = BUILT_IN[facet].grant_placeholders
-    requests = _holder_requests(facet, raw)
-    return bool(requests) and all(_sends(request, placeholders) and _can_refuse(request) for request in requests)
+    return _sends(raw.get("release"), (*LOCK.grant_placeholders, "client"))
 
 
 def _parts_of_queue(raw: Mapping[str, Any]) -> dict[str, bool]:
     """Return whether a task queue has each optional part, judging by what its requests send and extract."""
-    reports = _holder_requests("tasks", raw)
+    reports = _holder_requests("tasks", raw).values()
     return {part: _sends(raw.get("submit"), names) for part, names in _SUBMITTED.items()} | {
         "results": _sends(raw.get("complete"), ["result"]) and _returns(raw, "status", "result"),
         "timeouts": _sends([raw.get("submit"), raw.get("claim")], _TTLS),
-        "owner_check": all(_sends(report, _OWNERS) and _can_refuse(report) for report in reports),
+        OWNER_CHECK: any(_sends(report, _OWNERS) and _can_refuse(report) for report in reports),
         "epochs": _returns(raw, "claim", "epoch"),
         "server_ids": _result(raw, "submit") is not None,
     }
 
 
-def _holder_requests(facet: str, raw: Mapping[str, Any]) -> list[Any]:
-    """Return the described requests that a holder sends about its own grant."""
-    return [raw[name] for name in BUILT_IN[facet].holder_requests() if name in raw]
+def _holder_requests(facet: str, raw: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the described requests that a holder sends about its own grant, by name."""
+    return {name: raw[name] for name in OPTIONAL_PARTS[facet].holder_requests if name in raw}
 
 
 def _sends(request: Any, placeholders: Sequence[str]) -> bool:

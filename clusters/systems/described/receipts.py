@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError, Definite, Indefinite, NotLeader, NotSent
 from kingslayer.api.facet_values import Claim, Grant, Lease
-from kingslayer.api.features import Features
+from kingslayer.api.features import OWNER_CHECK, Features
 from kingslayer.clusters.systems.described.facet import Arguments, Channel
 from kingslayer.clusters.systems.described.methods import RENEWALS, Method, RenewalMethod, methods_of
 
@@ -154,7 +154,9 @@ class RenewingChannel:
 
 def refusing_methods(facet: str, features: Features) -> Collection[str]:
     """Return the methods of a program or a Python client whose success shows that the receipt was accepted."""
-    return methods_of(facet) if "owner_check" in features else ("is_held",)
+    if OWNER_CHECK not in features:
+        return ("is_held",)
+    return [name for name in methods_of(facet) if name not in features.not_for.get(OWNER_CHECK, ())]
 
 
 def _with_receipt(arguments: Arguments, renewal: RenewalMethod, receipt: _Receipt) -> Arguments:

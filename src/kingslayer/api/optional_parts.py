@@ -14,12 +14,14 @@ class OptionalParts(NamedTuple):
         default_promises: the keys that are checked unless `without` names them, each with what it means.
         further_promises: the keys that are checked only if a service's `promises` names them.
         short_names: by the full name of a promise, the word in `without` that means the same.
+        holder_requests: the requests that a holder sends about its own grant.
     """
 
     parts: Mapping[str, str] = {}
     default_promises: Mapping[str, str] = {}
     further_promises: Mapping[str, str] = {}
     short_names: Mapping[str, str] = {}
+    holder_requests: tuple[str, ...] = ()
 
 
 _OF_GRANTS: Final = {
@@ -49,6 +51,7 @@ OPTIONAL_PARTS: Final = {
             "longer_renewals": "an extension lasts for the time that it asks for, even beyond the first one",
         },
         short_names={"lock.final_expiry": "final_expiry"},
+        holder_requests=("extend", "release", "is_held"),
     ),
     "election": OptionalParts(
         parts={
@@ -60,6 +63,7 @@ OPTIONAL_PARTS: Final = {
             "owner_check": "a successful resignation proves that the client still led",
         },
         further_promises=_OF_GRANTS,
+        holder_requests=("renew", "resign"),
     ),
     "tasks": OptionalParts(
         parts={
@@ -102,6 +106,7 @@ OPTIONAL_PARTS: Final = {
             "tasks.owner_check": "owner_check",
             "tasks.fenced_reports": "fenced_reports",
         },
+        holder_requests=("complete", "fail", "heartbeat"),
     ),
     "leases": OptionalParts(
         parts={

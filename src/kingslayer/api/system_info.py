@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, Final
 
 from kingslayer.api.errors import ContractError, UsageError
-from kingslayer.api.features import FULL, Features, is_full_name, with_short_names
+from kingslayer.api.features import FULL, Features, full_names, is_full_name, with_short_names
 from kingslayer.api.leader_lease import LeaderLease
 from kingslayer.api.own_faults import OwnFault
 from kingslayer.api.stated_work import StatedWork
@@ -126,10 +126,14 @@ class SystemInfo:
         return drawn
 
     def withdrawn(self) -> tuple[str, ...]:
-        """Return the entries of `without`, and those of the facets that give the full name of a promise."""
-        facet_entries = (entry for facet in self.features for entry in self._declared(facet).without)
-        system_entries = [self.without] if isinstance(self.without, str) else self.without
-        return tuple(dict.fromkeys((*system_entries, *filter(is_full_name, facet_entries))))
+        """Return the entries of `without` and those of the facets, each with the full name of its promise."""
+        entries = [self.without] if isinstance(self.without, str) else [*self.without]
+        for facet in self.features:
+            declared = self._declared(facet)
+            entries += filter(is_full_name, declared.without)
+            # A lock that merely has not added this promise lacks it in the same way, and has withdrawn nothing.
+            entries += (name for name in full_names(facet, declared) if name != "lock.final_expiry")
+        return tuple(dict.fromkeys(entries))
 
     def digest_patterns(self) -> list[re.Pattern[str]]:
         """Return `digest_lines`, compiled.

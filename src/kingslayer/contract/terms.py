@@ -56,7 +56,7 @@ class Contract:
     def checks_owners(self) -> bool:
         """Whether a request about a hold that has ended must leave the next hold alone."""
         features = self.features or FULL
-        return "owner_check" in features and FENCED_REPORTS in features
+        return "owner_check" in features and FENCED_REPORTS in features and FENCED_REPORTS not in features.not_for
 
     def withdrawing(self, promise: str, fault: TimedFault | None) -> list[Withdrawal]:
         """Return the entries that withdraw a promise at a fault, or at a time without one."""

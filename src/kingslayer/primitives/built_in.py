@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from kingslayer.api.optional_parts import parts_of
-from kingslayer.primitives.operation import Operation, Role
+from kingslayer.primitives.operation import Operation
 from kingslayer.primitives.primitive import Primitive, Trait
 from kingslayer.promises.code import Code
 from kingslayer.promises.row import Promise
@@ -116,11 +116,3 @@ class BuiltIn(Primitive):
             # Promises are constants that are compared by identity, so a copy would not do.
             object.__setattr__(promise, "workloads", tuple(self.workloads))
         self.promises.append(promise)
-
-    def holder_requests(self) -> list[str]:
-        """Return the operations with which a holder renews, checks or ends its own grant."""
-        return [
-            name
-            for name, operation in self.operations.items()
-            if operation.role in (Role.RENEW, Role.END) or "grant" in operation.arguments
-        ]

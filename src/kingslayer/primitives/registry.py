@@ -51,4 +51,4 @@ def own_sentences(names: Container[str]) -> dict[str, str]:
 def resolve(facet: str, features: Features) -> Promised:
     """Return what a service with these features promises about one facet."""
     primitive = every().get(facet)
-    return Promised.among(primitive.promises if primitive else (), facts_of(facet, features))
+    return Promised.among(primitive.promises if primitive else (), facts_of(facet, features), features.not_for)

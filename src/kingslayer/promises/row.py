@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kingslayer.history.kinds import Freedom, plain_name
@@ -75,18 +75,33 @@ class Promise:
 
 @dataclass(frozen=True)
 class Promised:
-    """A resolved description. `promise in promised` tests whether the service makes a promise."""
+    """A resolved description. `promise in promised` tests whether the service makes a promise.
+
+    Attributes:
+        not_for: by fact, the requests of which it is not true.
+    """
 
     facts: frozenset[str]
     rows: tuple[Promise, ...]
+    not_for: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @classmethod
-    def among(cls, rows: Iterable[Promise], facts: frozenset[str]) -> Promised:
+    def among(
+        cls, rows: Iterable[Promise], facts: frozenset[str], not_for: Mapping[str, Sequence[str]] = {}
+    ) -> Promised:
         """Return those of the rows that a service with these facts promises."""
-        return cls(facts, tuple(row for row in rows if facts.issuperset(row.needs)))
+        return cls(facts, tuple(row for row in rows if facts.issuperset(row.needs)), not_for)
 
     def __contains__(self, promise: Promise) -> bool:
         return promise in self.rows
+
+    def covers(self, promise: Promise, request: str) -> bool:
+        """Return whether the service makes a promise about one kind of request."""
+        return promise in self and all(self.is_true_of(fact, request) for fact in promise.needs)
+
+    def is_true_of(self, fact: str, request: str) -> bool:
+        """Return whether a fact is true of the service, and one kind of request is no exception."""
+        return fact in self.facts and request not in self.not_for.get(fact, ())
 
     def prerequisite(self, promise: Promise) -> str:
         """Return the change without which a promise cannot be tested; an empty string if it needs none."""
