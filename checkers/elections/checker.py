@@ -23,8 +23,10 @@ from kingslayer.checkers.leases.holds import (
     certain_holds,
     contended_requests,
     holds,
+    overtaken_tokens,
+    replaced_holders,
 )
-from kingslayer.checkers.leases.lifetimes import LeaseHold
+from kingslayer.checkers.leases.lifetimes import LeaseHold, LeaseReading, QuietPeriods
 from kingslayer.checkers.leases.unsafe_writes import unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
 from kingslayer.checkers.locks.kept import anomalies_of_holds
@@ -36,6 +38,7 @@ from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives.election import ELECTION, ELECTION_TERMS
 from kingslayer.primitives.registry import resolve
+from kingslayer.promises.rule import RuleScope
 
 
 class Candidate(msgspec.Struct):
@@ -69,7 +72,9 @@ class Elections:
     - "never a candidate": the campaign of a leader had not begun, or had certainly failed.
     - "led after it resigned".
     - "two leaders at once": a client was elected while another one certainly led.
-    - "lost early": somebody was told of another leader, or of none, while a client certainly led.
+    - "lost early": while a client certainly led, it was refused, or somebody was told of another leader or of none.
+      "denied": the same for a leader whose later renewal succeeded.
+    - "revived": a renewal succeeded after the resignation, or after another client had won.
 
     A valid verdict reports writes that no leadership with a TTL can prevent: see leases/unsafe_writes.py.
 
@@ -90,6 +95,7 @@ class Elections:
         promised = resolve("election", features)
         self._has_terms = ELECTION_TERMS in promised
         self._rules = PromiseRules(ELECTION, promised)
+        self._lease_rules = PromiseRules(ELECTION, promised, RuleScope.LEASE)
 
     def check(self, history: History) -> Verdict:
         """Decide every election.
@@ -125,7 +131,11 @@ class Elections:
         for key, sightings in elections.items():
             won = held.get(key, [])
             readings.append(ElectionReading(sightings, campaigns[key], leader_reads[key], won, certain_holds(won)))
-        return self._rules.findings(readings)
+
+        # A leader may renew an expired leadership that nobody else has taken, so no expiry is final or late.
+        quiet = QuietPeriods(history)
+        leases = (LeaseReading(hold, quiet, late_ns=0, is_final=False) for hold in chain.from_iterable(held.values()))
+        return [*self._rules.findings(readings), *self._lease_rules.findings(leases)]
 
 
 def _calls(history: History) -> tuple[dict[Any, dict[str, RecordedOperation]], dict[Any, list[RecordedOperation]]]:
@@ -148,6 +158,12 @@ def wrong_terms(reading: ElectionReading) -> Iterator[Finding]:
     """Find the terms that have two leaders, or that went back."""
     yield from two_in_one_term(reading.sightings)
     yield from older_terms(reading.sightings)
+    yield from overtaken_tokens(reading.holds, "term went back", "term")
+
+
+def replaced_leaders(reading: ElectionReading) -> Iterator[Finding]:
+    """Find the former leaders that renewed after their successor had won."""
+    return replaced_holders(reading.holds)
 
 
 def older_terms(sightings: Sequence[Sighting]) -> Iterator[Finding]:

@@ -1,4 +1,5 @@
-"""Counts the evidence for each promise, under each fault. It changes no verdict.
+"""Reads the sentence of each promise in a history.
 
-holds.py, tasks.py and data.py find the pieces of evidence in a history. tally.py decides under which faults they count.
+holds.py, tasks.py and data.py have the readings. tally.py decides under which faults the agreeing answers count, and
+accounts.py what becomes of the contradicting ones.
 """

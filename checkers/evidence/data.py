@@ -7,15 +7,14 @@ from typing import Any
 
 import numpy as np
 
-from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, place
+from kingslayer.checkers.evidence.pieces import Agrees, JudgedRun, Pieces, place
 from kingslayer.checkers.telling_answers import named
 from kingslayer.history.columns import OK
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.op import CANARY, FINAL_READ, freeze
-from kingslayer.promises.row import Promise
 
 
-def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
+def of_reads(run: JudgedRun) -> Pieces:
     """Return the reads that began after a change of their key. A successful `cas` is both a read and a change."""
     history = run.history
     columns = history.columns
@@ -36,10 +35,10 @@ def of_reads(run: JudgedRun, promise: Promise) -> Pieces:
     last_change = np.searchsorted(change_ends, key_offset[reads] + columns.complete[reads]) - 1
     tested_change = first_change[follows_a_change] if keeps_all else last_change
     change_completions = change_ends[tested_change] - key_offset[reads]
-    return Pieces(promise, change_completions, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
+    return Pieces(None, change_completions, columns.invoke[reads], columns.complete[reads], is_read_back=keeps_all)
 
 
-def of_queue(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
+def of_queue(run: JudgedRun) -> Iterator[Agrees]:
     """Yield each delivery of an acknowledged message."""
     history = run.history
     enqueues = {freeze(op.invocation.value): op for op in history.operations(["enqueue"]) if op.answer}
@@ -49,10 +48,10 @@ def of_queue(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
         value = delivery.answer.value
         for message in value if isinstance(value, list) else [value]:
             if enqueue := enqueues.get(freeze(message)):
-                yield EvidencePiece(None, enqueue, delivery, is_read_back=True)
+                yield Agrees(enqueue, delivery, is_read_back=True, is_of_sentence=False)
 
 
-def of_log(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
+def of_log(run: JudgedRun) -> Iterator[Agrees]:
     """Yield each poll with the oldest acknowledged message that it got from each key."""
     history = run.history
     sends: dict[tuple[Any, Any], RecordedOperation] = {}
@@ -66,7 +65,7 @@ def of_log(run: JudgedRun, _promise: Promise) -> Iterator[EvidencePiece]:
         for key, messages in poll.answer.value["msgs"].items():
             acknowledged = (sends.get((key, freeze(message))) for _, message in messages)
             if oldest := next(filter(None, acknowledged), None):
-                yield EvidencePiece(None, oldest, poll, is_read_back=True)
+                yield Agrees(oldest, poll, is_read_back=True, is_of_sentence=False)
 
 
 def of_canaries(history: History) -> Pieces:

@@ -1,280 +1,210 @@
-"""Finds the evidence for the promises of locks, elections and leases."""
+"""The promises of locks, elections and leases, each as a plain reading of its sentence."""
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from itertools import zip_longest
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterator
 
-from msgspec import UNSET
-
-from kingslayer.checkers.evidence.pieces import Disconnects, EvidencePiece, is_rejected, last_before
-from kingslayer.checkers.leases.lifetimes import BEGIN, LeaseHold
-from kingslayer.checkers.life_cycles import by_key
-from kingslayer.contract.freedoms import freedoms_of
-from kingslayer.history.failures import Failure, failure_of
-from kingslayer.history.history import History, RecordedOperation
-from kingslayer.history.leaders import LEADER
-from kingslayer.history.op import freeze
+from kingslayer.checkers.evidence.holds_of_run import QUESTIONS, HoldsOfRun, Succession, Visit
+from kingslayer.checkers.evidence.pieces import Agrees, Allowance, Contradicts, Reading, is_rejected, last_before
+from kingslayer.checkers.leases.lifetimes import LeaseHold, longest_life_ns
+from kingslayer.checkers.locks.answers import is_refusal
+from kingslayer.checkers.races import is_of_crowd
+from kingslayer.checkers.specifications import GRACE_NS, REFUSALS_MAX
+from kingslayer.contract.expiry import earliest_expiry_ns
+from kingslayer.history.history import RecordedOperation
 from kingslayer.primitives import roles
-from kingslayer.promises.row import Promise
-
-QUESTIONS: Final = (*roles.HOLD_RENEWALS, *roles.HOLD_CHECKS)
 
 
-class _Visit(NamedTuple):
-    """The request of a rival or an observer for a key that a renewal had reserved until some time."""
-
-    request: RecordedOperation
-    renewal: RecordedOperation
-    until_ns: int
-
-
-class _Succession(NamedTuple):
-    """Two successive holds of a key, with what may have ended the first. `renewal` is its last one."""
-
-    hold: LeaseHold
-    successor: LeaseHold
-    renewal: RecordedOperation
-    disconnect: RecordedOperation | None
-    may_be_released: bool
-    met_wrong_clock: bool  # the specification then allows a refusal for any time
-
-    @property
-    def changes_hands(self) -> bool:
-        """Whether the key must have been free. A re-entrant lock need not be, for its own holder."""
-        return self.successor.holder != self.hold.holder
-
-
-class _Denial(NamedTuple):
-    """An answer that a hold had ended, with the release or the next grant that came before, if any."""
-
-    hold: LeaseHold
-    call: RecordedOperation
-    end: RecordedOperation | None
-
-
-class HoldsOfRun:
-    """The reading that the functions below share. A hold must have ended `late_ns` after its time to live."""
-
-    def __init__(self, history: History, holds: Sequence[LeaseHold], late_ns: float) -> None:
-        self.history = history
-        self.late_ns = late_ns
-        self._timeline = freedoms_of(history).timeline
-        self.serving = _ServingNodes(history)
-        self._disconnects = Disconnects(history)
-
-        self._requests: dict[Any, list[RecordedOperation]] = defaultdict(list)
-        self.marks_refusals = False
-        for request in history.operations((*roles.EXCLUSIVE_TAKES, LEADER)):
-            self._requests[freeze(request.invocation.key)].append(request)
-            if _has_seen_state(request):
-                self.marks_refusals = True
-
-        self.holds: list[LeaseHold] = []
-        self.denials: list[_Denial] = []
-        self.observers: list[_Visit] = []
-        self.rivals: list[_Visit] = []
-        self.successions: list[_Succession] = []
-        for of_key in by_key(holds):
-            self.holds += of_key
-            for hold, successor in zip_longest(of_key, of_key[1:]):
-                self._add_denials(hold, successor)
-                self._add_visits(hold)
-                if successor:
-                    self._add_succession(hold, successor)
-
-    def _add_denials(self, hold: LeaseHold, successor: LeaseHold | None) -> None:
-        """Record the renewals and checks of a hold that were rejected, or were told that the hold had ended."""
-        ends = [*hold.released, successor.grant] if successor else hold.released
-        denied_rows = {call.row for call in hold.gone}
-        for call in hold.calls:
-            if call.invocation.f not in QUESTIONS:
-                continue
-            if call.row in denied_rows or is_rejected(call, self.history):
-                self.denials.append(_Denial(hold, call, last_before(call, ends)))
-
-    def _add_visits(self, hold: LeaseHold) -> None:
-        """Record the requests for a key that observers and rivals sent during a hold."""
-        requests = self._requests[freeze(hold.key)]
-        first = bisect_left(requests, hold.since_ns, key=BEGIN)
-        last = bisect_left(requests, hold.until_ns, key=BEGIN)
-        renewals = hold.renewals
-        for request in requests[first:last]:
-            renewal = last_before(request, renewals)
-            if renewal is None:
-                continue
-            # A later answer may show that the hold lasted longer than it had to. A grant was not forbidden then.
-            until_ns = min(hold.until_ns, hold.exists_until_ns(renewal))
-            if request.invocation.f == LEADER:
-                self.observers.append(_Visit(request, renewal, until_ns))
-            elif request.who != hold.holder and request.begin_ns < until_ns:
-                self.rivals.append(_Visit(request, renewal, until_ns))
-
-    def _add_succession(self, hold: LeaseHold, successor: LeaseHold) -> None:
-        """Record two successive holds of a key, with what may have ended the first one."""
-        next_grant = successor.grant
-        last_renewal = max([hold.grant, *(other for other in hold.renewed if other.ret < next_grant.ret)], key=BEGIN)
-        disconnect = self._disconnects.between(hold.grant, next_grant)
-        may_be_released = any(end.outcome != "fail" and end.invoke < next_grant.ret for end in hold.releases)
-        met_wrong_clock = self._timeline.skewed_since_ns(hold.grant.begin_ns) <= next_grant.end_ns
-        self.successions.append(
-            _Succession(hold, successor, last_renewal, disconnect, may_be_released, met_wrong_clock)
-        )
-
-
-def read_backs(reading: HoldsOfRun) -> Iterator[RecordedOperation]:
+def read_backs(holds: HoldsOfRun) -> Iterator[RecordedOperation]:
     """Yield the answers that a server could not have given if it had lost a hold."""
-    for evidence in (confirmations, observations, rivals_kept_out):
-        yield from (piece.answer for piece in evidence(reading, None) if piece.is_read_back)
+    for reading in (*lasts(holds), *observers(holds), *exclusion(holds)):
+        if isinstance(reading, Agrees) and reading.is_read_back:
+            yield reading.answer
 
 
-def confirmations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
-    """Yield the answers that confirmed a hold at a time when the hold had to exist."""
-    for hold in reading.holds:
-        questions = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
-        renewals = hold.renewals
-        for call in (*questions, *hold.released):
-            renewal = last_before(call, renewals)
-            may_be_released = any(end.row != call.row and end.invoke < call.ret for end in hold.releases)
-            if renewal is None or may_be_released:
-                continue
-            if call.end_ns < hold.exists_until_ns(renewal):
-                # A service may acknowledge the release of a hold that it does not know.
-                yield EvidencePiece(promise, renewal, call, is_read_back=call.invocation.f not in roles.HOLD_ENDS)
+def exclusion(holds: HoldsOfRun) -> Iterator[Reading]:
+    """One client at a time holds a lock."""
+    for visit in holds.rivals:
+        hold, request, renewal, until_ns = visit
+        ended_during_hold = request.events[-1].time < until_ns
+        if ended_during_hold and request.answer:
+            yield Contradicts(hold.key, hold.grant, request)
+        elif ended_during_hold and is_refusal(request):
+            yield Agrees(renewal, request, is_read_back=True)
+        elif holds.was_left_waiting(visit):
+            yield Agrees(renewal, request, is_read_back=ended_during_hold, is_wait=True)
+
+    for pair in holds.successions:
+        if _has_ended_with_fault(holds, pair):
+            yield Contradicts(pair.hold.key, pair.hold.grant, pair.successor.grant, Allowance.CONNECTION)
 
 
-def denials_after_end(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answers that a hold had ended, after its release or the next grant."""
-    for _, call, end in reading.denials:
-        if end:
-            yield EvidencePiece(promise, end, call)
-
-
-def denials_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answers that a hold had ended, when it had to have expired."""
-    for hold, call, release_or_next_grant in reading.denials:
-        if release_or_next_grant:
-            continue
-        renewal = last_before(call, hold.renewals)
-        if renewal and _is_overdue(reading, hold, renewal, call):
-            yield EvidencePiece(promise, renewal, call, hold.exists_until_ns(renewal))
-
-
-def _is_overdue(reading: HoldsOfRun, hold: LeaseHold, renewal: RecordedOperation, call: RecordedOperation) -> bool:
-    """Return whether a hold must have expired before a call, and nothing else can have ended it."""
-    doubtful = (*hold.maybe_renewed, *hold.releases)
-    if any(other.row < call.row and other.outcome == "info" for other in doubtful):
+def _has_ended_with_fault(holds: HoldsOfRun, pair: Succession) -> bool:
+    """Return whether a key changed hands within the time to live, after a fault may have broken a connection."""
+    hold = pair.hold
+    if pair.may_be_released or pair.disconnect or not holds.features.needs_connection:
         return False
-    # After a fault, a server may begin each time to live again.
-    heals_ns = [fault.end_ns or call.begin_ns for fault in reading.history.faults if fault.inject_ns < call.begin_ns]
-    ttl_ns = hold.exists_until_ns(renewal) - renewal.begin_ns
-    ttl_start_ns = max([renewal.end_ns, *heals_ns])
-    return call.begin_ns > ttl_start_ns + ttl_ns + reading.late_ns
+    granted_ns = pair.successor.since_ns
+    is_early = hold.connected_ns <= granted_ns < earliest_expiry_ns(pair.renewal.begin_ns, hold.ttl_ns)
+    return is_early and bool(holds.timeline.between(hold.grant.begin_ns, granted_ns))
 
 
-def observations(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
-    """Yield the answers that named a leader while it had to lead."""
-    for request, renewal, until_ns in reading.observers:
-        is_named = request.answer and request.answer.value
-        if is_named and request.end_ns < until_ns:
-            yield EvidencePiece(promise, renewal, request, is_read_back=True)
+def lasts(holds: HoldsOfRun) -> Iterator[Reading]:
+    """A holder keeps its lock for as long as it was promised."""
+    for hold in holds.holds:
+        confirmations = [call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES]
+        for call in (*confirmations, *hold.released):
+            if renewal := _promised_by(hold, call):
+                # A service may acknowledge the release of a hold that it does not know, and may refuse a longer time.
+                is_read_back = call.invocation.f not in roles.HOLD_ENDS
+                may_be_refused = hold.ttl_ns_of(call) > hold.ttl_ns_of(renewal) or holds.may_be_cut_off(hold, call)
+                yield Agrees(renewal, call, is_read_back=is_read_back, is_of_sentence=not may_be_refused)
+        for call in hold.gone:
+            if _promised_by(hold, call):
+                yield Contradicts(hold.key, hold.grant, call)
+        for call in holds.denied_elsewhere(hold):
+            if _promised_by(hold, call):
+                yield Contradicts(hold.key, hold.grant, call, Allowance.ELSEWHERE)
 
 
-def rivals_kept_out(reading: HoldsOfRun, promise: Promise | None) -> Iterator[EvidencePiece]:
-    """Yield the requests that were refused or left waiting while their key had to stay taken."""
-    for request, renewal, until_ns in reading.rivals:
-        end = request.events[-1]
-        ended_during_hold = end.time < until_ns
-        if _has_seen_state(request) and ended_during_hold:
-            yield EvidencePiece(promise, renewal, request, is_read_back=True)
+def _promised_by(hold: LeaseHold, call: RecordedOperation) -> RecordedOperation | None:
+    """Return the grant or the renewal by which a hold had to exist during a whole call; None if it need not have."""
+    renewal = last_before(call, (hold.grant, *hold.renewed))
+    may_be_released = any(end.row != call.row and end.begin_ns <= call.end_ns for end in hold.releases)
+    if renewal is None or may_be_released:
+        return None
+    # A renewal that is under way may have replaced a long time to live by a shorter one.
+    under_way = (other for other in (*hold.renewed, *hold.maybe_renewed) if other.invoke < call.ret <= other.ret)
+    return renewal if call.end_ns < min(map(hold.exists_until_ns, (renewal, *under_way))) else None
+
+
+def stays_ended(holds: HoldsOfRun) -> Iterator[Reading]:
+    """A former holder cannot renew or confirm its lock."""
+    for hold in holds.holds:
+        ends = holds.ends_of(hold)
+        for call in hold.calls if ends else ():
+            end = last_before(call, ends) if call.invocation.f in QUESTIONS else None
+            if end and _is_confirmed(hold, call):
+                yield Contradicts(hold.key, hold.grant, call)
+            elif end and _is_denied(holds, hold, call):
+                yield Agrees(end, call)
+
+
+def final_expiry(holds: HoldsOfRun) -> Iterator[Reading]:
+    """An expired lock cannot be extended, once the time by which a server may be late is over."""
+    for hold in holds.holds:
+        for call in hold.calls:
+            if call.begin_ns < hold.since_ns + hold.ttl_ns or call.invocation.f not in QUESTIONS:
+                continue
+            renewal = last_before(call, (hold.grant, *hold.renewed))
+            if renewal is None or last_before(call, holds.ends_of(hold)) or _may_have_changed(hold, call):
+                continue
+
+            life_ns = longest_life_ns(hold.ttl_ns_of(renewal), holds.specification.late_ns)
+            if call.begin_ns <= renewal.end_ns + life_ns:
+                continue
+            has_begun_again = call.begin_ns <= holds.delays.quiet.since_ns(call.begin_ns) + life_ns
+            if _is_confirmed(hold, call):
+                yield Contradicts(hold.key, renewal, call, Allowance.BEGUN_AGAIN if has_begun_again else None)
+            elif _is_denied(holds, hold, call) and not has_begun_again:
+                yield Agrees(renewal, call, hold.exists_until_ns(renewal))
+
+
+def _may_have_changed(hold: LeaseHold, call: RecordedOperation) -> bool:
+    """Return whether a renewal or a release was under way during a call, or had an unknown outcome."""
+    changes = (*hold.renewed, *hold.maybe_renewed, *hold.releases)
+    return any(other.row < call.row and call.invoke < other.ret for other in changes)
+
+
+def _is_confirmed(hold: LeaseHold, call: RecordedOperation) -> bool:
+    return any(other is call for other in (*hold.renewed, *hold.seen))
+
+
+def _is_denied(holds: HoldsOfRun, hold: LeaseHold, call: RecordedOperation) -> bool:
+    return any(other is call for other in hold.gone) or is_rejected(call, holds.history)
+
+
+def observers(holds: HoldsOfRun) -> Iterator[Reading]:
+    """Observers are told the leader while its leadership is valid."""
+    for hold, request, renewal, until_ns in holds.observers:
+        if request.answer is None or request.begin_ns <= hold.since_ns or request.end_ns >= until_ns:
             continue
-
-        can_wait = request.invocation.f in roles.WAITING_TAKES
-        # A node that is down or cut off also lets requests wait or fail.
-        if not reading.serving.has_served(request, by_ns=min(end.time, until_ns)):
-            continue
-
-        failure = failure_of(end)
-        if ended_during_hold:
-            # If the service reports what it saw when it refuses, a bare refusal counts only for a waiting request.
-            is_refused = failure is Failure.REFUSED and (can_wait or not reading.marks_refusals)
-            is_withheld = is_refused or (can_wait and failure is Failure.TIMEOUT)
+        told = request.answer.value or {}
+        if (told.get("id"), told.get("term")) == (hold.candidate, hold.token):
+            yield Agrees(renewal, request, is_read_back=True)
         else:
-            is_withheld = can_wait and failure in (None, Failure.REFUSED, Failure.TIMEOUT)
-        if is_withheld:
-            yield EvidencePiece(promise, renewal, request, is_read_back=ended_during_hold, is_wait=True)
+            yield Contradicts(hold.key, hold.grant, request)
 
 
-def woken_waiters(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the grants to clients that began to wait during a hold."""
-    for request, renewal, until_ns in reading.rivals:
-        has_waited = request.invocation.f in roles.WAITING_TAKES and request.events[-1].time >= until_ns
-        if has_waited and request.answer:
-            yield EvidencePiece(promise, renewal, request)
+def tokens(holds: HoldsOfRun) -> Iterator[Reading]:
+    """Fencing tokens grow."""
+    for hold, successor, *_ in holds.successions:
+        if hold.token is None or successor.token is None or not successor.follows(hold):
+            continue
+        if hold.token < successor.token:
+            yield Agrees(hold.grant, successor.grant)
+        else:
+            yield Contradicts(hold.key, hold.grant, successor.grant, rests_on_exclusion=True)
 
 
-def successive_tokens(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the grants whose token or term has a predecessor."""
-    for pair in reading.successions:
-        if pair.hold.token is not None and pair.successor.token is not None:
-            yield EvidencePiece(promise, pair.hold.grant, pair.successor.grant)
-
-
-def grants_after_disconnect(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the grants after a holder had only closed its connection."""
-    for pair in reading.successions:
-        if pair.disconnect and not pair.may_be_released:
-            yield EvidencePiece(promise, pair.disconnect, pair.successor.grant)
-
-
-def grants_after_release(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the grants that only a release explains."""
-    for pair in reading.successions:
+def release(holds: HoldsOfRun) -> Iterator[Reading]:
+    """A released lock can be taken, after GRACE_NS and REFUSALS_MAX refusals at most."""
+    for pair in holds.successions:
         if pair.met_wrong_clock or not (pair.changes_hands and pair.may_be_released):
             continue
         grant = pair.successor.grant
         # A later grant would have come without the release, too. That is so whatever lock delay is declared.
         if pair.hold.released and grant.end_ns < pair.hold.exists_until_ns(pair.renewal):
-            yield EvidencePiece(promise, pair.hold.released[0], grant)
+            yield Agrees(pair.hold.released[0], grant)
+
+    for hold in holds.holds:
+        if hold.released and _promised_by(hold, hold.released[0]):
+            yield from _refused_when_free(holds, hold, hold.released[0], holds.specification.delay_ns + GRACE_NS)
 
 
-def grants_after_expiry(reading: HoldsOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the grants that only an expiry explains."""
-    for pair in reading.successions:
+def expiry(holds: HoldsOfRun) -> Iterator[Reading]:
+    """An abandoned lock can be taken, within the time that the specification allows."""
+    for pair in holds.successions:
         if pair.may_be_released or pair.disconnect or pair.met_wrong_clock:
             continue
         expiry_ns = pair.hold.exists_until_ns(pair.renewal)
         if pair.changes_hands and pair.successor.grant.end_ns >= expiry_ns:
-            yield EvidencePiece(promise, pair.renewal, pair.successor.grant, expiry_ns)
+            yield Agrees(pair.renewal, pair.successor.grant, expiry_ns)
+
+    for hold in holds.holds:
+        if not (hold.releases or is_of_crowd(hold.key)):
+            renewals = hold.renewals
+            limit_ns = holds.specification.granted_after_ns(max(map(hold.ttl_ns_of, renewals)))
+            yield from _refused_when_free(holds, hold, renewals[-1], limit_ns)
 
 
-class _ServingNodes:
-    """Knows which nodes have answered since a fault last began or ended."""
-
-    def __init__(self, history: History) -> None:
-        edges_ns = (time_ns for fault in history.faults for time_ns in (fault.inject_ns, fault.active_ns, fault.end_ns))
-        self._edges_ns = sorted(time_ns for time_ns in edges_ns if time_ns is not None)
-        self._first_answers_ns: dict[tuple[str | None, int], int] = {}
-        for operation in history.operations((*roles.EXCLUSIVE_TAKES, *QUESTIONS, *roles.HOLD_ENDS, LEADER)):
-            if operation.answer or _has_seen_state(operation):
-                place = (operation.invocation.node, self._period(operation))
-                earlier_ns = self._first_answers_ns.get(place, operation.end_ns)
-                self._first_answers_ns[place] = min(earlier_ns, operation.end_ns)
-
-    def has_served(self, request: RecordedOperation, by_ns: int) -> bool:
-        """Return whether the node of a request had answered another one by some time, under the same faults."""
-        period = self._period(request)
-        is_before_faults = period == 0
-        return is_before_faults or self._first_answers_ns.get((request.invocation.node, period), by_ns) < by_ns
-
-    def _period(self, request: RecordedOperation) -> int:
-        """Return the number of the period between fault events in which a request began; 0 is before all faults."""
-        return bisect_right(self._edges_ns, request.begin_ns)
+def _refused_when_free(holds: HoldsOfRun, hold: LeaseHold, last: RecordedOperation, limit_ns: int) -> Iterator[Reading]:
+    """Yield the refusals that came more than `limit_ns` after a holder's last request, beyond those that may."""
+    refusals = holds.refusals_after(hold, last.end_ns + limit_ns)
+    overdue = [refusal for refusal in refusals if refusal.begin_ns > holds.calm_since_ns(hold, refusal) + limit_ns]
+    unlimited = [refusal for refusal in overdue if not holds.may_exceed_limit(refusal)]
+    if len(unlimited) > REFUSALS_MAX:
+        line = "if the service delays the next grant, say how long as lock_delay_s"
+        yield Contradicts(hold.key, hold.grant, unlimited[REFUSALS_MAX], line=line)
+    elif len(overdue) > REFUSALS_MAX:
+        yield Contradicts(hold.key, hold.grant, overdue[REFUSALS_MAX], Allowance.QUOTA)
+    elif len(refusals) > REFUSALS_MAX:
+        yield Contradicts(hold.key, hold.grant, refusals[REFUSALS_MAX], Allowance.BEGUN_AGAIN)
 
 
-def _has_seen_state(request: RecordedOperation) -> bool:
-    """Return whether a request was refused with a report of what the service observed on its key."""
-    return request.outcome == "fail" and request.events[-1].observed is not UNSET
+def disconnect(holds: HoldsOfRun) -> Iterator[Reading]:
+    """A lock can be taken after its holder has disconnected. The sentence has no limit that an answer could break."""
+    for pair in holds.successions:
+        if pair.disconnect and not pair.may_be_released:
+            yield Agrees(pair.disconnect, pair.successor.grant)
+
+
+def waiter(holds: HoldsOfRun) -> Iterator[Reading]:
+    """A waiter gets a free lock. Only a missing answer can break that."""
+    for visit in holds.rivals:
+        if _has_waited(visit) and visit.request.answer:
+            yield Agrees(visit.renewal, visit.request)
+
+
+def _has_waited(visit: Visit) -> bool:
+    return visit.request.invocation.f in roles.WAITING_TAKES and visit.request.events[-1].time >= visit.until_ns

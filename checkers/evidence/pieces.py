@@ -1,10 +1,11 @@
-"""A piece of evidence: an answer whose opposite was forbidden at that moment."""
+"""What a promise reads in one answer: that it agrees with its sentence, or that it contradicts it."""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -20,23 +21,58 @@ ONLY_NOW: Final = -1
 """The `binds_until_ns` of an answer that says nothing about what an earlier fault did to the state."""
 
 
-class EvidencePiece(NamedTuple):
-    """One answer that kept a promise.
+class Agrees(NamedTuple):
+    """A piece of evidence: an answer whose opposite would have contradicted the sentence.
 
     Attributes:
-        promise: None if it is only evidence of durability.
         state: the last of the operations that made the tested state.
         binds_until_ns: a fault that begins later does not meet that state, as when a lock has expired by then.
         is_read_back: a server that had lost the state could not have answered so.
         is_wait: the evidence is that the request was left waiting, so it dates from the request.
+        is_of_sentence: False if it is only evidence of durability.
     """
 
-    promise: Promise | None
     state: RecordedOperation
     answer: RecordedOperation
     binds_until_ns: int = NEVER_COMPLETES
     is_read_back: bool = False
     is_wait: bool = False
+    is_of_sentence: bool = True
+
+
+class Allowance(StrEnum):
+    """Why a common correct design gives an answer that contradicts a sentence. A promise's row counts each."""
+
+    LATE_REPORT = "a former worker's late report, which this queue need not ignore"
+    IGNORED = "a late or second completion, which this queue may acknowledge and ignore"
+    SAME_CLAIM = "a worker that got its own unfinished claim again"
+    SECOND_SUBMIT = "a second submit of unknown outcome, which may have made another task"
+    DEADLINE = "the task's deadline"
+    CONNECTION = "a fault that may have ended the holder's connection"
+    ELSEWHERE = "a request from another client or through another node, which a service may turn down"
+    BEGUN_AGAIN = "a fault, a stall or a new leader, after which a time limit begins again"
+    QUOTA = "a limit on holds that the service seems to have"
+
+
+class Contradicts(NamedTuple):
+    """An answer that cannot be true together with the sentence. It accuses nobody; see accounts.py.
+
+    Attributes:
+        key: the lock, the election, the lease or the task.
+        state: the first of the operations that made the state which the answer contradicts.
+        line: what the user can add if the answer is by design.
+        rests_on_exclusion: the order of two grants follows only from that they cannot overlap.
+    """
+
+    key: Any
+    state: RecordedOperation
+    answer: RecordedOperation
+    allowance: Allowance | None = None
+    line: str = ""
+    rests_on_exclusion: bool = False
+
+
+Reading = Agrees | Contradicts
 
 
 class Pieces(NamedTuple):
@@ -57,17 +93,16 @@ class JudgedRun(NamedTuple):
     checkers: Sequence[Any]
     promised: Collection[str]
 
+    def own_evidence(self, promise: Promise) -> Iterator[Agrees]:
+        """Yield the pieces that a user's rule has found during its check. A stand-in for missing code has none."""
+        for checker in self.checkers:
+            if checker.name == promise.name:
+                yield from getattr(checker, "evidence", ())
+
 
 def read_run(run: JudgedRun, primitive: Primitive) -> JudgedRun | None:
     """Return the run itself, if it tests a promise of the primitive."""
     return run if any(promise.name in run.promised for promise in primitive.promises) else None
-
-
-def of_own_promise(run: JudgedRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the pieces that a user's rule has found during its check. A stand-in for missing code has none."""
-    for checker in run.checkers:
-        if checker.name == promise.name:
-            yield from getattr(checker, "evidence", ())
 
 
 def place(history: History, event: Op) -> int:
@@ -75,17 +110,18 @@ def place(history: History, event: Op) -> int:
     return bisect_left(history.events, event.index, key=lambda other: other.index)
 
 
-def in_columns(history: History, pieces: Iterable[EvidencePiece]) -> Iterator[Pieces]:
-    """Group pieces of evidence by promise, and yield each group as columns."""
-    rows = defaultdict(list)
-    completions = history.columns.complete.tolist()
-    for promise, state, answer, *details, is_wait in pieces:
+def in_columns(history: History, promise: Promise, pieces: Iterable[Agrees]) -> Iterator[Pieces]:
+    """Yield the evidence for a promise as columns, and apart from it what is only evidence of durability."""
+    rows: dict[Promise | None, list[tuple[int, ...]]] = defaultdict(list)
+    completions = history.derived("completions", history.columns.complete.tolist)
+    for state, answer, binds_until_ns, is_read_back, is_wait, is_of_sentence in pieces:
         moment = answer.invoke if is_wait else completions[answer.row]
-        rows[promise].append((completions[state.row], answer.invoke, moment, *details))
+        row = (completions[state.row], answer.invoke, moment, binds_until_ns, is_read_back)
+        rows[promise if is_of_sentence else None].append(row)
 
-    for promise, of_promise in rows.items():
+    for shown, of_promise in rows.items():
         made, asked, given, binds_until_ns, is_read_back = np.array(of_promise, np.int64).T
-        yield Pieces(promise, made, asked, given, binds_until_ns, is_read_back.astype(np.bool_))
+        yield Pieces(shown, made, asked, given, binds_until_ns, is_read_back.astype(np.bool_))
 
 
 def last_before(request: RecordedOperation, operations: Iterable[RecordedOperation]) -> RecordedOperation | None:

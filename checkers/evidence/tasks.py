@@ -1,190 +1,58 @@
-"""Finds the evidence for the promises of task queues."""
+"""The promises of task queues, each as a plain reading of its sentence.
+
+Only a missing answer can break a promise that a task comes back, so those readings find no contradiction.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
-from operator import attrgetter
-from typing import Any, NamedTuple
 
-from kingslayer.checkers.evidence.pieces import ONLY_NOW, Disconnects, EvidencePiece, is_rejected, last_before
-from kingslayer.checkers.life_cycles import by_key
+from kingslayer.checkers.evidence.pieces import ONLY_NOW, Agrees, Allowance, Contradicts, Reading, last_before
+from kingslayer.checkers.evidence.tasks_of_run import LateReport, TasksOfRun, could_get
 from kingslayer.checkers.specifications import GRACE_NS
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
-from kingslayer.checkers.tasks.operations import REPORTS, TaskHistory, TaskLog, TaskOp
-from kingslayer.history.history import NEVER_COMPLETES, History, RecordedOperation
+from kingslayer.checkers.tasks.operations import REPORTS, UNNAMED, TaskLog, TaskOp
+from kingslayer.contract.expiry import CLOCKS_AGREE
+from kingslayer.history.history import NEVER_COMPLETES, RecordedOperation
+from kingslayer.history.op import freeze
 from kingslayer.primitives import tasks as promises
-from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
 
 
-class _Delivery(NamedTuple):
-    """The first claim of an acknowledged task."""
-
-    log: TaskLog
-    submit: RecordedOperation
-    grant: RecordedOperation
-
-
-class _LateReport(NamedTuple):
-    """An answered report about a claim that had its `end` before, or else had been replaced by a `successor`."""
-
-    hold: ClaimHold
-    report: RecordedOperation
-    is_denied: bool
-    end: RecordedOperation | None = None
-    successor: ClaimHold | None = None
+def exclusion(tasks: TasksOfRun) -> Iterator[Reading]:
+    """One worker at a time has a task."""
+    for log, holds in tasks.claimed:
+        for hold in holds:
+            # Each heartbeat makes a new state, which lasts until the next one.
+            end_ns = min(_valid_until_ns(hold), hold.disturbed_ns)
+            next_ns = [*(op.begin for op in hold.renewals), end_ns]
+            for renewal, until_ns in zip(_renewals(hold), next_ns, strict=True):
+                yield from tasks.absences.evidence(log, renewal, until_ns=min(until_ns, end_ns), holder=hold.holder)
+            for rival in _rivals(hold, holds):
+                yield _contradicts(tasks, hold, rival)
 
 
-class TasksOfRun:
-    """The reading that the functions below share. `redelivery_s` is the longest back-off that the queue declares."""
-
-    def __init__(self, history: History, claims: Sequence[ClaimHold], redelivery_s: float | None) -> None:
-        self.history = history
-        self.redelivery_s = redelivery_s
-        self.tasks = TaskHistory(history)
-        self.absences = _Absences(history, self.tasks)
-        self.disconnects = Disconnects(history)
-        self.deliveries = [*_deliveries(self.tasks)]
-        self.answered_submits = [*_answered_submits(history, self.tasks)]
-
-        self.holds: list[ClaimHold] = []
-        self.last_holds: list[tuple[TaskLog, ClaimHold]] = []
-        self.successions: list[tuple[ClaimHold, ClaimHold]] = []
-        self.late_reports: list[_LateReport] = []
-        for holds in by_key(claims):
-            self.holds += holds
-            self.last_holds.append((self.tasks.logs[holds[0].key], holds[-1]))
-            self.successions += pairwise(holds)
-            for position, hold in enumerate(holds):
-                self.late_reports += _late_reports(history, hold, holds[position + 1 :])
+def lasts(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A worker keeps its task for as long as it was promised."""
+    for log, holds in tasks.claimed:
+        for hold in holds:
+            for op in (*hold.renewals, *hold.ends[:1]):
+                is_accepted_report = op.succeeded and op.f in REPORTS
+                other_ends_ns = (end.begin for end in hold.ends if end is not op)
+                until_ns = min(hold.promised_ns, hold.alive_ns, hold.disturbed_ns, *other_ends_ns)
+                if is_accepted_report and op.end < until_ns and not log.may_be_past_deadline(op.end):
+                    yield Agrees(last_before(op.operation, _renewals(hold)) or hold.grant, op.operation)
+            for op in _refusals(hold):
+                deadline = Allowance.DEADLINE if log.may_be_past_deadline(op.end) else None
+                yield _contradicts(tasks, hold, op, deadline)
+            for op in tasks.refused_elsewhere(hold):
+                if op.end < _valid_until_ns(hold):
+                    yield _contradicts(tasks, hold, op, Allowance.ELSEWHERE)
 
 
-class _Absences:
-    """Finds the claims that did not get a task while they must not."""
-
-    def __init__(self, history: History, tasks: TaskHistory) -> None:
-        claims = tasks.open_claims
-        self._answered = [op for op in claims if op.succeeded or op.found_none or is_rejected(op.operation, history)]
-        self._empty = sorted((op for op in claims if op.found_none), key=attrgetter("end"))
-        self._refused: dict[Any, list[TaskOp]] = defaultdict(list)
-        for task, refusal in tasks.refused:
-            self._refused[task].append(refusal)
-
-    def evidence(
-        self,
-        promise: Promise,
-        log: TaskLog,
-        state: RecordedOperation,
-        *,
-        since_ns: int = 0,
-        until_ns: int = NEVER_COMPLETES,
-    ) -> Iterator[EvidencePiece]:
-        """Yield at most one claim that did not get the task, after `state` and between the two times.
-
-        Prefer the last claim that found no task at all. Otherwise, use the first answered claim.
-        """
-        since_ns = max(since_ns, state.end_ns)
-        ended_count = bisect_left(self._empty, until_ns, key=attrgetter("end"))
-        last_empty_claim = self._empty[max(0, ended_count - 1) : ended_count]
-        empty_claims = [*last_empty_claim, *self._refused[log.id]]
-        proofs = [op for op in empty_claims if since_ns <= op.begin and op.end < until_ns and _could_get(op, log)]
-        if proofs:
-            yield EvidencePiece(promise, state, max(proofs, key=attrgetter("end")).operation)
-            return
-
-        # A claim that got another task does not show that this one was unavailable. A restart may have put it last.
-        first = bisect_left(self._answered, since_ns, key=attrgetter("begin"))
-        for op in self._answered[first : first + 1]:
-            if op.events[-1].time < until_ns and op not in log.grants:
-                yield EvidencePiece(promise, state, op.operation, ONLY_NOW)
-
-
-def _could_get(claim: TaskOp, log: TaskLog) -> bool:
-    """Return whether the worker of a claim has the capabilities for a task, and is not excluded from it."""
-    assert claim.request is not None
-    if log.task is None:
-        return False
-    is_capable = set(log.task.capabilities) <= set(claim.request.capabilities)
-    return is_capable and claim.request.worker not in log.task.excluded
-
-
-def _deliveries(tasks: TaskHistory) -> Iterator[_Delivery]:
-    """Yield the first claim of each acknowledged task, with the submit that preceded the claim."""
-    for log in tasks.logs.values():
-        if not (log.grants and log.submits and log.submits[-1].succeeded):
-            continue
-        grant = log.grants[0].operation
-        submit = last_before(grant, (op.operation for op in log.submits)) or log.submits[0].operation
-        yield _Delivery(log, submit, grant)
-
-
-def deliveries(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the first claims of acknowledged tasks, which also show that the submits were stored."""
-    for log, submit, grant in reading.deliveries:
-        yield EvidencePiece(promise, submit, grant, is_read_back=log.task is not None)
-
-
-def first_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the first claims of acknowledged tasks."""
-    for _, submit, grant in reading.deliveries:
-        yield EvidencePiece(promise, submit, grant)
-
-
-def constrained_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the first claims of tasks that not every worker may have."""
-    for log, submit, grant in reading.deliveries:
-        if log.task and (log.task.capabilities or log.task.excluded):
-            yield EvidencePiece(promise, submit, grant)
-
-
-def claims_of_reused_ids(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the first claims of tasks with the id of an earlier one."""
-    for log, submit, grant in reading.deliveries:
-        if log.promise_of_id is promises.REUSABLE_IDS:
-            yield EvidencePiece(promise, submit, grant)
-
-
-def _status_piece(
-    promise: Promise, change: RecordedOperation, op: TaskOp, *, is_read_back: bool = False
-) -> EvidencePiece:
-    """Return a status as evidence about an earlier change of its task."""
-    # "No such task" says nothing about earlier faults: a deleted, finished task looks like a lost one.
-    if op.status is None:
-        return EvidencePiece(promise, change, op.operation, ONLY_NOW)
-    return EvidencePiece(promise, change, op.operation, is_read_back=is_read_back)
-
-
-def statuses(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the statuses of tasks that were claimed."""
-    for log in reading.tasks.logs.values():
-        changes = [op.operation for op in (*log.grants, *log.ends) if op.succeeded]
-        for op in log.statuses:
-            if change := last_before(op.operation, changes):
-                yield _status_piece(promise, change, op, is_read_back=True)
-
-
-def statuses_after_completion(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the statuses of completed tasks."""
-    for log in reading.tasks.logs.values():
-        for op in log.statuses:
-            completion = log.completion
-            if completion and completion.operation.ret < op.operation.invoke:
-                yield _status_piece(promise, completion.operation, op)
-
-
-def claims_after_deadline(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield a claim after the deadline of each unfinished task."""
-    for log in reading.tasks.logs.values():
-        if log.task is None or log.task.deadline_s is None:
-            continue
-        submit = log.submits[0]
-        if submit.succeeded and not log.completion:
-            deadline_ns = submit.end + int(log.task.deadline_s * SECOND_NS)
-            for piece in reading.absences.evidence(promise, log, submit.operation, since_ns=deadline_ns):
-                yield piece._replace(binds_until_ns=min(piece.binds_until_ns, deadline_ns))
+def _valid_until_ns(hold: ClaimHold) -> int:
+    """Return until when a claim had neither expired, nor been ended or asked for again by its own worker."""
+    return min(hold.promised_ns, hold.alive_ns, *(op.begin for op in hold.ends))
 
 
 def _renewals(hold: ClaimHold) -> list[RecordedOperation]:
@@ -192,118 +60,327 @@ def _renewals(hold: ClaimHold) -> list[RecordedOperation]:
     return [hold.grant, *(op.operation for op in hold.renewals)]
 
 
-def _valid_until_ns(hold: ClaimHold) -> int:
-    """Return until when a claim was certainly valid."""
-    return min(hold.promised_ns, hold.alive_ns, hold.disturbed_ns)
+def _rivals(hold: ClaimHold, holds: Sequence[ClaimHold]) -> list[TaskOp]:
+    """Return the grants to other workers while a claim was valid."""
+    return [other.op for other in holds if other.follows(hold) and other.op.end < _valid_until_ns(hold)]
 
 
-def timely_reports(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the accepted reports of rightful workers."""
-    for hold in reading.holds:
-        renewals = _renewals(hold)
-        for op in (*hold.renewals, *hold.ends[:1]):
-            is_accepted_report = op.succeeded and op.f in REPORTS
-            if is_accepted_report and op.end < _valid_until_ns(hold):
-                yield EvidencePiece(promise, last_before(op.operation, renewals) or hold.grant, op.operation)
+def _refusals(hold: ClaimHold) -> list[TaskOp]:
+    """Return the reports that were refused while their claim was valid."""
+    return [op for op in hold.reports if op.is_refusal and op.end < _valid_until_ns(hold)]
 
 
-def rivals_kept_out(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the claims that did not get a task while another worker had it."""
-    for hold in reading.holds:
-        renewals = _renewals(hold)
-        log = reading.tasks.logs[hold.key]
-        # Each heartbeat makes a new state, which lasts until the next one.
-        end_ns = min([_valid_until_ns(hold), *(op.begin for op in hold.ends)])
-        next_ns = [*(op.begin for op in hold.renewals), end_ns]
-        for renewal, until_ns in zip(renewals, next_ns, strict=True):
-            yield from reading.absences.evidence(promise, log, renewal, until_ns=min(until_ns, end_ns))
+def _contradicts(tasks: TasksOfRun, hold: ClaimHold, wrong: TaskOp, allowance: Allowance | None = None) -> Contradicts:
+    """Return that an answer contradicts a claim or its end. What is allowed to each promise about a claim counts."""
+    log, holds = tasks.by_task[hold.key]
+    completion = hold.binding_completion
+    if allowance is None and hold.late_report(holds, min(wrong.end, completion.end) if completion else wrong.end):
+        allowance = Allowance.LATE_REPORT
+    if allowance is None and log.may_be_two_tasks(tasks.promised):
+        allowance = Allowance.SECOND_SUBMIT
+    return Contradicts(hold.key, hold.grant, wrong.operation, allowance)
 
 
-def _late_reports(history: History, hold: ClaimHold, later: Sequence[ClaimHold]) -> Iterator[_LateReport]:
-    """Yield the answers to reports about a claim that had ended, or that one of the `later` claims had replaced."""
-    for op in (*hold.reports, *hold.repeats):
-        report = op.operation
-        is_denied = op.is_refusal or is_rejected(report, history)
-        if op.f not in REPORTS or not (is_denied or op.succeeded):
-            continue
-
-        successors = [other for other in later if other.grant.ret < report.invoke]
-        if end := last_before(report, hold.released):
-            yield _LateReport(hold, report, is_denied, end=end)
-        elif successors:
-            yield _LateReport(hold, report, is_denied, successor=successors[-1])
-
-
-def reports_after_end(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answered reports about a claim that had ended."""
-    for late in reading.late_reports:
-        if late.end:
-            yield EvidencePiece(promise, late.end, late.report)
+def final_completion(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A completed task is never handed out again."""
+    for log, holds in tasks.claimed:
+        for hold in holds:
+            for end in hold.ends:
+                if not (end.succeeded and end.f == "complete"):
+                    continue
+                is_binding = end is hold.binding_completion
+                if later := [op for op in log.grants if end.end < op.begin]:
+                    yield _contradicts(tasks, hold, later[0], None if is_binding else Allowance.IGNORED)
+                elif is_binding:
+                    yield from _stays_finished(tasks, log, end.operation, holds[-1])
 
 
-def reports_on_former_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answered reports about a claim whose worker had got the task again."""
-    for late in reading.late_reports:
+def _stays_finished(tasks: TasksOfRun, log: TaskLog, end: RecordedOperation, last_hold: ClaimHold) -> Iterator[Agrees]:
+    """Yield a claim that did not get a finished task."""
+    for piece in tasks.absences.evidence(log, end):
+        # A server that has forgotten the end keeps the task claimed until its timeout.
+        may_be_claimed = piece.answer.begin_ns < last_hold.promised_ns
+        yield piece._replace(binds_until_ns=ONLY_NOW) if may_be_claimed else piece
+
+
+def no_phantoms(tasks: TasksOfRun) -> Iterator[Reading]:
+    """Workers get only tasks that were submitted."""
+    yield from first_claims(tasks)
+    for log, _ in tasks.claimed:
+        grant = min(log.grants, key=lambda op: op.end)
+        if not (log.id.startswith(UNNAMED) or any(submit.begin <= grant.end for submit in log.submits)):
+            yield Contradicts(log.id, grant.operation, grant.operation)
+
+
+def single_delivery(tasks: TasksOfRun) -> Iterator[Reading]:
+    """No task goes to a second worker, unless the first one has failed it."""
+    for log, holds in tasks.claimed:
+        if len(log.grants) == 1:
+            yield from tasks.absences.evidence(log, holds[0].grant, holder=holds[0].holder)
+        workers = {op.new_holder for op in log.grants if op.f == "claim"}
+        if len(workers) > 1 + sum(op.possible and op.f == "fail" for op in log.ends):
+            yield _contradicts(tasks, holds[0], holds[-1].op)
+
+
+def owner_check(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A former worker's first report is refused while another worker has the task."""
+    for late in tasks.reports_of_former_workers:
+        if tasks.promised.covers(promises.OWNER_CHECK, late.report.f):
+            yield from _refused_or_not(tasks, late)
+
+
+def named_grants(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A report about an old claim does not count for the worker's new one."""
+    for late in tasks.late_reports:
         if late.successor and late.successor.holder == late.hold.holder:
-            yield EvidencePiece(promise, late.successor.grant, late.report)
+            yield from _refused_or_not(tasks, late)
 
 
-def reports_of_former_workers(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answered reports about a task that another worker had got."""
-    for late in reading.late_reports:
-        if late.successor and late.successor.holder != late.hold.holder:
-            yield EvidencePiece(promise, late.successor.grant, late.report)
+def _refused_or_not(tasks: TasksOfRun, late: LateReport) -> Iterator[Reading]:
+    """Read the answer to a report about a claim that another one had replaced, unless the task may be finished."""
+    hold, report, successor = late.hold, late.report, late.successor
+    assert successor
+    has_ended_it = any(end.begin < report.begin for end in hold.ends)
+    is_repeat = has_ended_it or (report.request is not None and report.request.again)
+    if not (is_repeat or tasks.by_task[hold.key].log.may_be_finished(report)):
+        yield Agrees(successor.grant, report.operation) if late.is_denied else _contradicts(tasks, hold, report)
 
 
-def denials_of_former_workers(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the refused reports about a task that another worker had got."""
-    for late in reading.late_reports:
-        if not late.is_denied:
+def fenced_reports(tasks: TasksOfRun) -> Iterator[Reading]:
+    """The report of a former worker changes nothing, so its successor still has the task."""
+    for late in tasks.reports_of_former_workers:
+        report, successor = late.report, late.successor
+        assert successor
+        if not (tasks.promised.covers(promises.FENCED_REPORTS, report.f) and promises.EXCLUSION in tasks.promised):
             continue
-        if late.successor and late.successor.holder != late.hold.holder:
-            yield EvidencePiece(promise, late.successor.grant, late.report)
+        log, holds = tasks.by_task[successor.key]
+        if harms := [op for op in (*_rivals(successor, holds), *_refusals(successor)) if report.begin < op.end]:
+            yield _contradicts(tasks, successor, harms[0])._replace(state=late.hold.grant)
+        else:
+            yield from tasks.absences.evidence(
+                log, report.operation, until_ns=_valid_until_ns(successor), holder=successor.holder
+            )
 
 
-def successive_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield each further claim of a task."""
-    for hold, successor in reading.successions:
+def single_end(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A claim ends once, so after a further report a status still shows the first end."""
+    for hold, report, _, first_end, _ in tasks.late_reports:
+        log = tasks.by_task[hold.key].log
+        end = next(iter(hold.ends), None)
+        op = next((op for op in log.statuses if report.operation.ret < op.operation.invoke), None)
+        if not (end and end.operation is first_end and op and op.status):
+            continue
+        is_overtaken = any(grant is not hold.op and hold.op.begin <= grant.end for grant in log.grants)
+        if is_overtaken or end in hold.idempotent:
+            continue
+        if (op.status.state == "completed") == (end.f == "complete"):
+            yield Agrees(end.operation, op.operation)
+        else:
+            yield _contradicts(tasks, hold, op)
+
+
+def epochs(tasks: TasksOfRun) -> Iterator[Reading]:
+    """Each claim of a task has a greater epoch."""
+    for hold, successor in tasks.successions:
+        is_asked_later = hold.op.end < successor.op.begin
+        if not (is_asked_later or (promises.EXCLUSION in tasks.promised and successor.follows(hold))):
+            continue
+        if hold.op.epoch < successor.op.epoch:
+            yield Agrees(hold.grant, successor.grant)
+            continue
+        is_same_claim = (hold.holder, hold.op.epoch) == (successor.holder, successor.op.epoch)
+        has_ended = any(op.succeeded and op.end < min(hold.promised_ns, successor.op.begin) for op in hold.ends)
+        allowance = Allowance.SAME_CLAIM if is_same_claim and not has_ended else None
+        yield _contradicts(tasks, hold, successor.op, allowance)._replace(rests_on_exclusion=not is_asked_later)
+
+
+def status(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A status never contradicts a valid claim or a completion."""
+    for log, holds in tasks.claimed:
+        changes = [op.operation for op in (*log.grants, *log.ends) if op.succeeded]
+        for op in log.statuses:
+            change = last_before(op.operation, changes)
+            if change is None:
+                continue
+            hold, states = _states_due(tasks, holds, op)
+            if hold and (op.status.state if op.status else None) not in states:
+                deadline = Allowance.DEADLINE if log.may_be_past_deadline(op.end) else None
+                yield _contradicts(tasks, hold, op, deadline)
+            elif op.status:
+                yield Agrees(change, op.operation, is_read_back=True, is_of_sentence=hold is not None)
+            elif hold:  # a deleted, finished task looks like a lost one
+                yield Agrees(change, op.operation, ONLY_NOW)
+
+
+def _states_due(
+    tasks: TasksOfRun, holds: Sequence[ClaimHold], op: TaskOp
+) -> tuple[ClaimHold | None, Sequence[str | None]]:
+    """Return the claim that decides what a status must say, and the states that agree. None is "no such task"."""
+    # Other queues may be done with a task once it is claimed, or may let a second worker end it.
+    has_one_worker = promises.EXCLUSION in tasks.promised and promises.SINGLE_DELIVERY not in tasks.promised
+    for hold in holds:
+        completion = hold.binding_completion
+        if completion and completion.end < op.begin and promises.FINAL_COMPLETION in tasks.promised:
+            return hold, ("completed", None)
+        if has_one_worker and hold.op.end < op.begin and op.end < _valid_until_ns(hold):
+            return hold, ("claimed",)
+    return None, ()
+
+
+def _statuses_after_completion(tasks: TasksOfRun) -> Iterator[tuple[ClaimHold, TaskOp, TaskOp]]:
+    """Yield each status of a task that was certainly completed, with the claim and its completion."""
+    for log, holds in tasks.claimed:
+        for hold in holds if log.statuses else ():
+            completion = hold.binding_completion
+            if completion and completion not in hold.idempotent:
+                yield from ((hold, completion, op) for op in log.statuses if completion.end < op.begin)
+
+
+def results(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task keeps the result that a worker has sent."""
+    for hold, completion, op in _statuses_after_completion(tasks):
+        if op.status is None or op.status.state != "completed":
+            continue
+        log = tasks.by_task[hold.key].log
+        sent = [freeze(end.request.result) for end in (*log.ends, *log.repeats) if end.possible and end.request]
+        if freeze(op.status.result) in sent:
+            yield Agrees(completion.operation, op.operation)
+        else:
+            yield _contradicts(tasks, hold, op)
+
+
+def lasting_status(tasks: TasksOfRun) -> Iterator[Reading]:
+    """No task is ever forgotten."""
+    for hold, completion, op in _statuses_after_completion(tasks):
+        yield Agrees(completion.operation, op.operation) if op.status else _contradicts(tasks, hold, op)
+
+
+def retry_limit(tasks: TasksOfRun) -> Iterator[Reading]:
+    """No task is retried more often than it allows. A failure counts if it came in time."""
+    failed = [(task, _timely_failures(task.holds)) for task in tasks.claimed]
+    # Many queues count the first claim as one of the retries. Their tasks stay away one failure earlier.
+    uses_all_retries = any(log.task and 0 < log.task.retries_max < len(failures) for (log, _), failures in failed)
+    for (log, holds), failures in failed:
+        if log.task is None or not failures or len(failures) < log.task.retries_max + uses_all_retries:
+            continue
+        last = failures[min(log.task.retries_max, len(failures) - 1)]
+        later = [op for op in log.grants if last.end < op.begin]
+        if not later and not log.completion:
+            yield from _stays_finished(tasks, log, last.operation, holds[-1])
+        elif later and len(failures) > log.task.retries_max:
+            may_be_ignored = any(hold.late_report(holds, NEVER_COMPLETES) for hold in holds)
+            yield _contradicts(tasks, holds[0], later[0], Allowance.LATE_REPORT if may_be_ignored else None)
+
+
+def _timely_failures(holds: Sequence[ClaimHold]) -> list[TaskOp]:
+    ends = (op for hold in holds for op in hold.ends[:1] if op.end < hold.promised_ns)
+    return [op for op in ends if op.succeeded and op.f == "fail"]
+
+
+def exact_retries(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task gets exactly its attempts, and is then kept as dead."""
+    for log, holds in tasks.claimed:
+        claims = [op for op in log.grants if op.f == "claim"]
+        if log.task is None or len(claims) <= log.task.retries_max:
+            continue
+        last = holds[-1]
+        if len(claims) > log.task.retries_max + 1:
+            yield _contradicts(tasks, holds[0], claims[-1])
+        elif not log.completion:
+            yield from _stays_finished(tasks, log, last.released[0] if last.released else last.grant, last)
+
+
+def suitable_workers(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task goes only to a worker that may have it."""
+    for log, holds in tasks.claimed:
+        if not (log.task and (log.task.capabilities or log.task.excluded)):
+            continue
+        submit = log.submits[0]
+        for hold in (hold for hold in holds if hold.op.f == "claim"):
+            if not could_get(hold.op, log):
+                yield _contradicts(tasks, hold, hold.op)
+            elif submit.succeeded:
+                yield Agrees(submit.operation, hold.grant)
+
+
+def deadlines(tasks: TasksOfRun) -> Iterator[Reading]:
+    """No task is claimed after its deadline."""
+    for log in tasks.tasks.logs.values():
+        if log.task is None or log.task.deadline_s is None or not log.submits[0].succeeded:
+            continue
+        submit = log.submits[0]
+        deadline_ns = submit.end + int(log.task.deadline_s * (1 + CLOCKS_AGREE) * SECOND_NS)
+        for op in log.grants:
+            if op.f == "claim" and deadline_ns < op.begin:
+                yield Contradicts(log.id, submit.operation, op.operation)
+        if not log.completion:
+            for piece in tasks.absences.evidence(log, submit.operation, since_ns=deadline_ns):
+                yield piece._replace(binds_until_ns=min(piece.binds_until_ns, deadline_ns))
+
+
+def priorities(tasks: TasksOfRun) -> Iterator[Reading]:
+    """The most urgent task is claimed first. A first claim shows that if an older, less urgent task waited."""
+    # By priority, the latest first claim of the tasks so far. A greater number is more urgent.
+    waited_until_ns: dict[int, int] = {}
+    for log in tasks.tasks.logs.values():
+        if log.task is None or not (log.submits[0].succeeded and log.grants):
+            continue
+        priority = log.task.priority
+        grant = log.grants[0]
+        has_overtaken = any(
+            other_priority < priority and grant.end <= until_ns for other_priority, until_ns in waited_until_ns.items()
+        )
+        is_open_claim = grant.operation.invocation.key is None
+        if has_overtaken and is_open_claim:
+            yield Agrees(log.submits[0].operation, grant.operation)
+        waited_until_ns[priority] = max(grant.begin, waited_until_ns.get(priority, 0))
+
+
+def delivery(tasks: TasksOfRun) -> Iterator[Reading]:
+    """Every acknowledged task is handed out. Its first claim also shows that the submit was stored."""
+    for log, submit, grant in tasks.deliveries:
+        yield Agrees(submit, grant, is_read_back=log.task is not None)
+
+
+def first_claims(tasks: TasksOfRun) -> Iterator[Reading]:
+    """Yield the first claims of acknowledged tasks."""
+    for _, submit, grant in tasks.deliveries:
+        yield Agrees(submit, grant)
+
+
+def redelivery(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task comes back when its first worker goes silent."""
+    for hold, successor in tasks.successions:
         grant = successor.grant
-        yield EvidencePiece(promise, hold.grant, grant)
+        if _ends_before(hold, grant) or tasks.disconnects.between(hold.grant, grant):
+            continue
+        if grant.end_ns >= hold.promised_ns:
+            yield Agrees(_renewals(hold)[-1], grant, hold.promised_ns, is_read_back=True)
+
+
+def disconnect(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task comes back when its worker disconnects."""
+    for hold, successor in tasks.successions:
+        grant = successor.grant
+        disconnect = tasks.disconnects.between(hold.grant, grant)
+        if disconnect and not _ends_before(hold, grant):
+            yield Agrees(disconnect, grant)
+
+
+def retry(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A failed task is tried again at least once."""
+    for hold, successor in tasks.successions:
+        grant = successor.grant
+        failures = [op for op in _ends_before(hold, grant) if op.succeeded and op.f == "fail"]
+        if failures and _is_retry(hold, successor, tasks.redelivery_s):
+            # If the timeout may have brought the task back, a fault may have lost the failure unnoticed.
+            binds_until_ns = NEVER_COMPLETES if grant.end_ns < hold.promised_ns else ONLY_NOW
+            yield Agrees(failures[0].operation, grant, binds_until_ns, is_read_back=True)
 
 
 def _ends_before(hold: ClaimHold, grant: RecordedOperation) -> list[TaskOp]:
     """Return the calls that may have ended a claim before another grant returned."""
     return [op for op in hold.ends if op.operation.invoke < grant.ret]
-
-
-def claims_after_failure(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the claims of tasks that had failed."""
-    for hold, successor in reading.successions:
-        grant = successor.grant
-        failures = [op for op in _ends_before(hold, grant) if op.succeeded and op.f == "fail"]
-        if failures and _is_retry(hold, successor, reading.redelivery_s):
-            # If the timeout may have brought the task back, a fault may have lost the failure unnoticed.
-            binds_until_ns = NEVER_COMPLETES if grant.end_ns < hold.promised_ns else ONLY_NOW
-            yield EvidencePiece(promise, failures[0].operation, grant, binds_until_ns, is_read_back=True)
-
-
-def claims_after_disconnect(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the claims of tasks whose worker had only closed its connection."""
-    for hold, successor in reading.successions:
-        grant = successor.grant
-        disconnect = reading.disconnects.between(hold.grant, grant)
-        if disconnect and not _ends_before(hold, grant):
-            yield EvidencePiece(promise, disconnect, grant)
-
-
-def claims_after_timeout(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the claims that only a timeout explains."""
-    for hold, successor in reading.successions:
-        grant = successor.grant
-        if _ends_before(hold, grant) or reading.disconnects.between(hold.grant, grant):
-            continue
-        if grant.end_ns >= hold.promised_ns:
-            yield EvidencePiece(promise, _renewals(hold)[-1], grant, hold.promised_ns, is_read_back=True)
 
 
 def _is_retry(failed: ClaimHold, successor: ClaimHold, redelivery_s: float | None) -> bool:
@@ -318,84 +395,33 @@ def _is_retry(failed: ClaimHold, successor: ClaimHold, redelivery_s: float | Non
     return successor.since_ns < failed.promised_ns or not can_be_early
 
 
-def stays_delivered(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the claims that did not get a task a second time."""
-    for log, last in reading.last_holds:
-        if len(log.grants) == 1:
-            yield from reading.absences.evidence(promise, log, last.grant)
+def unique_ids(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A task that is submitted twice exists once, so nobody else gets it while a worker has it."""
+    for log, submit in tasks.repeated_submits:
+        holds = tasks.holds_of(log.id)
+        for hold in (hold for hold in holds if submit.end_ns < _valid_until_ns(hold)):
+            if rivals := [op for op in _rivals(hold, holds) if submit.begin_ns < op.end]:
+                yield _contradicts(tasks, hold, rivals[0])
+            else:
+                state = max(submit, hold.grant, key=lambda operation: operation.ret)
+                yield from tasks.absences.evidence(log, state, until_ns=_valid_until_ns(hold), holder=hold.holder)
 
 
-def stays_completed(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answers which show that a completed task has stayed away."""
-    for log, last in reading.last_holds:
-        if completion := log.completion:
-            yield from _stays_finished(promise, log, completion.operation, last, reading.absences)
+def lasting_ids(tasks: TasksOfRun) -> Iterator[Reading]:
+    """A completed task does not run again if it is submitted again."""
+    for log, submit in tasks.repeated_submits:
+        for hold in tasks.holds_of(log.id):
+            completion = hold.binding_completion
+            if completion is None or submit.invoke < completion.operation.ret:
+                continue
+            if later := [op for op in log.grants if completion.end < op.begin and submit.begin_ns < op.end]:
+                yield _contradicts(tasks, hold, later[0])
+            else:
+                yield from tasks.absences.evidence(log, submit)
 
 
-def stays_dead(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answers which show that a task has stayed away after its last retry."""
-    for log, last in reading.last_holds:
-        if log.completion:
-            continue
-        # Many queues count the first claim as one of the retries, so this many claims may already be the limit.
-        if log.task and len(log.grants) >= log.task.retries_max:
-            end = last.released[0] if last.released else last.grant
-            yield from _stays_finished(promise, log, end, last, reading.absences)
-
-
-def _stays_finished(
-    promise: Promise, log: TaskLog, end: RecordedOperation, last_hold: ClaimHold, absences: _Absences
-) -> Iterator[EvidencePiece]:
-    """Yield the last status that calls a task finished, or else a claim that did not get it."""
-    finished_statuses = [op for op in log.statuses if op.status and op.status.state in ("completed", "failed")]
-    if finished_statuses and end.ret < finished_statuses[-1].operation.invoke:
-        yield EvidencePiece(promise, end, finished_statuses[-1].operation)
-        return
-
-    for piece in absences.evidence(promise, log, end):
-        # A server that has forgotten the end keeps the task claimed until its timeout.
-        may_be_claimed = piece.answer.begin_ns < last_hold.promised_ns
-        yield piece._replace(binds_until_ns=ONLY_NOW) if may_be_claimed else piece
-
-
-def _answered_submits(history: History, tasks: TaskHistory) -> Iterator[tuple[TaskLog, RecordedOperation]]:
-    """Yield each submit that was accepted or rejected, with the log of its task."""
-    for submit in history.operations(["submit"]):
-        log = tasks.logs.get(submit.invocation.key)
-        if log is None or not (submit.answer or is_rejected(submit, history)):
-            continue
-        yield log, submit
-
-
-def repeated_submits(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answered submits of a task that existed already."""
-    for log, submit in reading.answered_submits:
-        first = next((op.operation for op in log.submits if op.succeeded), submit)
-        if first.row < submit.row:
-            yield EvidencePiece(promise, first, submit)
-
-
-def submits_after_completion(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the answered submits of a completed task."""
-    for log, submit in reading.answered_submits:
-        completion = log.completion
-        if completion and completion.operation.ret < submit.invoke:
-            yield EvidencePiece(promise, completion.operation, submit)
-
-
-def overtaking_claims(reading: TasksOfRun, promise: Promise) -> Iterator[EvidencePiece]:
-    """Yield the first claims of tasks during which an older, less urgent task waited."""
-    # By priority, the latest first claim of the tasks so far. A greater number is more urgent.
-    waited_until_ns: dict[int, int] = {}
-    for log in reading.tasks.logs.values():
-        if log.task is None or not (log.submits[0].succeeded and log.grants):
-            continue
-        priority = log.task.priority
-        grant = log.grants[0]
-        has_overtaken = any(
-            other_priority < priority and grant.end <= until_ns for other_priority, until_ns in waited_until_ns.items()
-        )
-        is_open_claim = grant.operation.invocation.key is None
-        if has_overtaken and is_open_claim:
-            yield EvidencePiece(promise, log.submits[0].operation, grant.operation)
-        waited_until_ns[priority] = max(grant.begin, waited_until_ns.get(priority, 0))
+def reusable_ids(tasks: TasksOfRun) -> Iterator[Reading]:
+    """The id of a completed task can be used for a new one."""
+    for log, submit, grant in tasks.deliveries:
+        if log.promise_of_id is promises.REUSABLE_IDS:
+            yield Agrees(submit, grant)

@@ -6,15 +6,16 @@ The function `freeze` makes a key hashable, and is unrelated to the operation "f
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from itertools import chain
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import chain, pairwise
 from operator import attrgetter
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from kingslayer.api.features import FULL, Features
-from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.leases.connections import ClientConnections
 from kingslayer.checkers.leases.lifetimes import LeaseHold, ResourceWrite
 from kingslayer.checkers.locks.hold import UNLIMITED_NS
@@ -22,6 +23,7 @@ from kingslayer.checkers.moved_holders import MovedHolders, holder_of
 from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.races import twin_of, without_answer
 from kingslayer.checkers.telling_answers import contended
+from kingslayer.checkers.words import seconds, show
 from kingslayer.history.history import History, RecordedOperation
 from kingslayer.history.leaders import CAMPAIGN, RENEW, RESIGN
 from kingslayer.history.op import FORMER, Op, freeze
@@ -80,6 +82,10 @@ def holds(history: History, fs: Sequence[str], features: Features = FULL) -> dic
     Raises:
         HistoryError: events do not pair, or the value of an ok completion is malformed.
     """
+    return history.derived(("holds", *fs, repr(features)), partial(_read_holds, history, fs, features))
+
+
+def _read_holds(history: History, fs: Sequence[str], features: Features) -> dict[Any, list[LeaseHold]]:
     reader = _Reader(history)
     for operation in history.operations(fs):
         reader.read(operation)
@@ -226,6 +232,44 @@ def contended_requests(history: History, fs: Sequence[str], locks: Iterable[Sequ
     """
     held = ((hold.key, hold.since_ns, hold.until_ns) for hold in chain.from_iterable(locks))
     return contended(history.operations(fs), held)
+
+
+def overtaken_tokens(held: Sequence[LeaseHold], kind: str, noun: str) -> Iterator[Finding]:
+    """Find the waiters that got a smaller token or term than the holder before them.
+
+    Args:
+        held: the holds of one key, in the order in which the grants returned.
+        noun: "token" or "term".
+    """
+    for earlier, later in pairwise(held):
+        if earlier.token is None or later.token is None or earlier.token <= later.token:
+            continue
+        is_overlapping = later.grant.begin_ns <= earlier.since_ns
+        is_double_grant = later.since_ns < earlier.until_ns
+        if is_overlapping and later.follows(earlier) and not is_double_grant:
+            first_at, second_at = seconds(earlier.since_ns, later.since_ns)
+            summary = (
+                f"{earlier.who} got {earlier.noun} {show(earlier.key)} at {first_at}, and {later.who} got it after "
+                f"that, at {second_at}, with a smaller {noun}"
+            )
+            # The order follows from exclusion, so whatever allows a double grant allows this, too.
+            premise = premise_for("double grant", min(earlier.grant.begin_ns, later.grant.begin_ns), later.since_ns)
+            yield Finding(kind, summary, events_of(earlier.grant, later.grant), later.key, premise=premise)
+
+
+def replaced_holders(held: Sequence[LeaseHold]) -> Iterator[Finding]:
+    """Find the holders that were told of their end, and were confirmed again after another client had got the key.
+
+    Without that first answer, the confirmation would prolong the hold, and show as a double grant.
+    """
+    for hold, successor in pairwise(held):
+        if hold.released or successor.since_ns < hold.until_ns or not successor.follows(hold):
+            continue
+        own = (call for call in (*hold.renewed, *hold.seen) if call.invocation.f not in roles.EXCLUSIVE_TAKES)
+        if late := next((call for call in own if successor.since_ns < call.begin_ns), None):
+            asked, granted = seconds(late.begin_ns, successor.since_ns)
+            summary = f"a request at {asked} found {hold.name}, but {successor.who} had got it by {granted}"
+            yield Finding("revived", summary, events_of(hold.grant, successor.grant, late), hold.key, wrong=late)
 
 
 def both_held(kind: str, summary: str, first: LeaseHold, second: LeaseHold) -> Finding:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -141,6 +142,10 @@ def lease_holds(history: History) -> list[LeaseHold]:
 
 def _leases(history: History) -> list[_Lease]:
     """Return the leases whose grant was acknowledged, with the operations on each."""
+    return history.derived("leases", partial(_read_leases, history))
+
+
+def _read_leases(history: History) -> list[_Lease]:
     by_lease: dict[Any, list[RecordedOperation]] = defaultdict(list)
     for operation in history.operations():
         by_lease[freeze(operation.invocation.key)].append(operation)

@@ -144,6 +144,15 @@ class LeaseHold(Hold):
         what = "is the leader" if self.candidate else "holds the lock"
         return Held(self.grant.invocation.index, what, self.since_ns, self.until_ns, self.is_given_up_at(self.until_ns))
 
+    def follows(self, earlier: LeaseHold) -> bool:
+        """Return whether it was certainly granted after another hold of its key.
+
+        That is so if it was asked for later. It is also so if its answer came later, and it was still valid then.
+        """
+        if earlier.grant.ret < self.grant.invoke:
+            return True
+        return earlier.since_ns < self.since_ns < self.exists_until_ns(self.grant)
+
     def is_given_up_at(self, time_ns: int) -> bool:
         """Return whether somebody asked for its end at this very time."""
         return any(release.begin_ns == time_ns for release in self.releases)
@@ -308,7 +317,7 @@ class LeaseReading:
 
 def early_end(reading: LeaseReading) -> Iterator[Finding]:
     """Find an answer that the lease had ended while it certainly existed."""
-    if early := _ended_early(reading.hold):
+    if early := _ended_early(reading.hold, is_final=reading.is_final):
         yield _lost(reading.hold, early.renewal, early.gone)
 
 
@@ -345,7 +354,7 @@ class _EarlyEnd(NamedTuple):
     gone: RecordedOperation
 
 
-def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
+def _ended_early(hold: LeaseHold, *, is_final: bool = True) -> _EarlyEnd | None:
     """Return the first answer that the lease had ended while it certainly existed, with the renewal that proves it.
 
     The answer proves nothing if somebody had asked for the end of the lease before it returned.
@@ -355,7 +364,12 @@ def _ended_early(hold: LeaseHold) -> _EarlyEnd | None:
         if any(release.begin_ns <= gone.end_ns and release is not gone for release in hold.releases):
             return None
         last_renewal = bisect_left(renewals, gone.end_ns, key=BEGIN) - 1
-        if last_renewal >= 0 and gone.end_ns < hold.exists_until_ns(renewals[last_renewal]):
+        if last_renewal < 0 or hold.exists_until_ns(renewals[last_renewal]) <= gone.end_ns:
+            continue
+        # Unless an expiry is final, a renewal that was still under way may have revived the lease after the answer.
+        while not is_final and last_renewal and gone.begin_ns < renewals[last_renewal].end_ns:
+            last_renewal -= 1
+        if gone.end_ns < hold.exists_until_ns(renewals[last_renewal]):
             return _EarlyEnd(renewals[last_renewal], gone)
     return None
 

@@ -48,7 +48,8 @@ class LockLeases:
       the lock was granted with a lease that the service itself reports as expired.
     - "late expiry": the lock was still held `late_s` after the TTL, counted from the last renewal, the last fault or
       the last new leader.
-    - "revived": the lock was found again after the service had confirmed its end.
+    - "revived": the lock was found again after the service had confirmed its end, unless only an expiry that
+      need not be final came in between.
 
     Cannot detect: a grant with an expired lease where the service does not report it and nobody else certainly held the
     lock. The reply may have been slow, and the lease may have expired while it was on its way.

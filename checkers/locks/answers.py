@@ -35,7 +35,7 @@ from kingslayer.history.history import NEVER_COMPLETES, FaultWindow, History, Re
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import roles
-from kingslayer.primitives.election import ELECTION_TERMS
+from kingslayer.primitives.election import ELECTION_OBSERVERS, ELECTION_TERMS
 from kingslayer.primitives.lock import LOCK_EXPIRY, LOCK_TOKENS
 
 _REQUESTS: Final = {
@@ -87,11 +87,11 @@ class HoldAnswers:
             finding for rule in self.rules for finding in rule(history) if finding.kind not in of_tokens
         )
         granted_ttls_s = {asked_ttl_s(hold.grant) for hold in all_holds}
-        limit_reached_ns = _first_full_ns(requests_by_key.values(), granted_ttls_s, delays)
+        limit_reached_ns = first_full_ns(requests_by_key.values(), granted_ttls_s, delays)
 
         def may_exceed_limit(request: RecordedOperation) -> bool:
             """Return whether a limit on the number of holds, or on the time to live, may explain a refusal."""
-            return _is_refusal(request) and (
+            return is_refusal(request) and (
                 request.end_ns >= limit_reached_ns or asked_ttl_s(request) not in granted_ttls_s
             )
 
@@ -130,14 +130,14 @@ def _may_stay_taken(history: History, holds: Sequence[LeaseHold], requests: Sequ
     return any(freedoms_of(history).permissions(LOCK_EXPIRY.name, premise))
 
 
-def _first_full_ns(
+def first_full_ns(
     requests_by_key: Iterable[Sequence[RecordedOperation]], granted_ttls_s: set[float], delays: AllowedDelays
 ) -> int:
     """Return when a healthy service first refused a key that nobody had used. It may limit the number of its holds.
 
     A time to live that it has never granted is another reason for such a refusal.
     """
-    refusals_of_unused_keys = [first for first, *later in requests_by_key if not later and _is_refusal(first)]
+    refusals_of_unused_keys = [first for first, *later in requests_by_key if not later and is_refusal(first)]
     outside_faults = [
         request for request in refusals_of_unused_keys if request.begin_ns >= delays.quiet.since_ns(request.end_ns)
     ]
@@ -145,7 +145,7 @@ def _first_full_ns(
     return min(times_ns, default=NEVER_COMPLETES)
 
 
-def _is_refusal(request: RecordedOperation) -> bool:
+def is_refusal(request: RecordedOperation) -> bool:
     """Return whether the service itself said no, as opposed to a request that failed on its way."""
     return request.outcome == "fail" and request.events[-1].observed is not UNSET
 
@@ -172,7 +172,7 @@ def _steps_of_others(operations: Sequence[RecordedOperation], holds: Sequence[Le
             yield from _observed(operation, holds)
         elif operation.outcome == "info":
             yield AnsweredRequest(operation, TAKE, UNKNOWN)
-        elif _is_refusal(operation):
+        elif is_refusal(operation):
             yield AnsweredRequest(operation, TAKE, NO)
 
 
@@ -200,6 +200,8 @@ def _finding(
     promise = None
     if wrong.request != TAKE:
         kind = "revived" if wrong.answer == YES else "lost early"
+        if wrong.operation.invocation.f == "leader":
+            promise = ELECTION_OBSERVERS
     elif wrong.answer == YES:
         kind = "two leaders at once" if first_hold.candidate else "double grant"
     else:

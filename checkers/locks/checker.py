@@ -12,7 +12,7 @@ from typing import Final
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds
+from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds, overtaken_tokens
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts
@@ -37,8 +37,8 @@ class MutualExclusion:
     Detects:
 
     - "double grant": two clients certainly held one lock at the same time.
-    - "broken fencing": two grants got the same token; a grant got a smaller token than another one that had returned
-      before it was asked for; or the resource that checks tokens accepted a write after one with a greater token.
+    - "broken fencing": two grants got the same token; a grant got a smaller token than an earlier one; or
+      the resource that checks tokens accepted a write after one with a greater token.
 
     A valid verdict reports writes that no lock with a TTL can prevent: see unsafe_writes.py.
 
@@ -49,7 +49,7 @@ class MutualExclusion:
     Cost: O(n log n), sorting.
 
     Why it is sound: a certain hold is as short as the answers allow, so the service had promised the lock to the client
-    for all of it. Tokens are compared only if one grant had returned before the other one was asked for. The
+    for all of it. Tokens are compared only if the order of their grants is certain; see `LeaseHold.follows`. The
     resource numbers all writes in the order in which they arrive.
     """
 
@@ -108,7 +108,7 @@ def double_grants(held: Sequence[LeaseHold]) -> Iterator[Finding]:
 
 def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
     """Return the grants whose token did not grow. `held` is of one lock, in the order in which the grants returned."""
-    return [*_same_tokens(held), *_smaller_tokens(held)]
+    return [*_same_tokens(held), *_smaller_tokens(held), *overtaken_tokens(held, "broken fencing", "token")]
 
 
 def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -10,13 +9,15 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final
 
-from kingslayer.checkers.evidence.holds import QUESTIONS, HoldsOfRun
+from kingslayer.api.features import FULL, Features
+from kingslayer.checkers.evidence.holds_of_run import QUESTIONS, HoldsOfRun
 from kingslayer.checkers.evidence.pieces import JudgedRun
-from kingslayer.checkers.evidence.tasks import TasksOfRun
+from kingslayer.checkers.evidence.tasks_of_run import TasksOfRun
 from kingslayer.checkers.findings import verdict_of
 from kingslayer.checkers.leases.lifetimes import LeaseHold, QuietPeriods
 from kingslayer.checkers.life_cycles import RIGHTFUL, by_key, calls_by_state, is_of_cycle
 from kingslayer.checkers.locks.hold import Hold
+from kingslayer.checkers.locks.specification import HoldSpecification
 from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import REPORTS
@@ -48,18 +49,15 @@ class Holders:
 
     Args:
         holds: reads the holds of a history.
-        late_ns: a hold is long expired this long after its time to live.
-        delay_ns: the lock delay that the service declares.
+        specification: that of locks, elections or leases; None for tasks.
         needs_handover: a run without faults must show that a release frees its key.
-        redelivery_s: the longest back-off that a queue declares.
         primitive: the one whose promises get their evidence from these holds.
     """
 
     holds: Callable[[History], Iterable[Hold]]
-    late_ns: float = math.inf
-    delay_ns: int = 0
+    specification: HoldSpecification | None = None
+    features: Features = FULL
     needs_handover: bool = False
-    redelivery_s: float | None = None
     primitive: Primitive | None = None
     name = "holders"
 
@@ -93,26 +91,27 @@ class Holders:
         """Return whether a grant came so soon after a release that the old hold's expiry does not explain it."""
         renewed_ns = max(renewal.begin_ns for renewal in (hold.grant, *hold.renewed))
         # This is the earliest grant that an expiry allows: the TTL on a clock that runs fast, plus the lock delay.
-        is_early = successor.since_ns < earliest_expiry_ns(renewed_ns, hold.ttl_ns) + self.delay_ns
+        delay_ns = self.specification.delay_ns if self.specification else 0
+        is_early = successor.since_ns < earliest_expiry_ns(renewed_ns, hold.ttl_ns) + delay_ns
         return bool(hold.released) and is_early and successor.holder != hold.holder
 
 
 def read_holds(run: JudgedRun, primitive: Primitive) -> HoldsOfRun | None:
-    """Return the reading of a run's locks, leaderships or leases; None if it has none."""
+    """Return a run's locks, leaderships or leases; None if it has none."""
     holders = _holders_of(run, primitive)
     if holders is None:
         return None
     holds = [hold for hold in holders.holds(run.history) if isinstance(hold, LeaseHold)]
-    return HoldsOfRun(run.history, holds, holders.late_ns) if holds else None
+    return HoldsOfRun(run.history, holds, holders.specification, holders.features) if holds else None
 
 
 def read_tasks(run: JudgedRun, primitive: Primitive) -> TasksOfRun | None:
-    """Return the reading of a run's tasks; None if none was claimed."""
+    """Return a run's tasks; None if none was claimed."""
     holders = _holders_of(run, primitive)
     if holders is None:
         return None
     claims = [hold for hold in holders.holds(run.history) if isinstance(hold, ClaimHold)]
-    return TasksOfRun(run.history, claims, holders.redelivery_s) if claims else None
+    return TasksOfRun(run.history, claims, holders.features) if claims else None
 
 
 def _holders_of(run: JudgedRun, primitive: Primitive) -> Holders | None:

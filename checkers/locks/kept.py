@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 from kingslayer.checkers.every_run.durability import Seen, StateSeen, durability_at, verdict_on_restarts
-from kingslayer.checkers.evidence.holds import HoldsOfRun, read_backs
+from kingslayer.checkers.evidence.holds import read_backs
+from kingslayer.checkers.evidence.holds_of_run import HoldsOfRun
 from kingslayer.checkers.findings import Finding, first_of_each
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.life_cycles import by_key
@@ -33,8 +33,8 @@ def is_kept(key: Any) -> bool:
 def anomalies_of_holds(history: History, findings: Iterable[Finding], holds: Iterable[LeaseHold]) -> list[Finding]:
     """Return the findings that the contract forbids, with only one for each kept hold that has ended early.
 
-    Its other anomalies, such as a repeated token, only follow from that end. If the last observer has seen the hold, an
-    earlier read was only stale. That is no anomaly here, as for a canary; other scripts test observers.
+    Its other anomalies, such as a repeated token, only follow from that end. If the last observer has seen the hold,
+    it was not lost, and an earlier wrong answer keeps its own kind.
     """
     findings = [*findings]
     of_kept = (finding for finding in findings if is_kept(finding.key))
@@ -48,7 +48,7 @@ def anomalies_of_holds(history: History, findings: Iterable[Finding], holds: Ite
     gone = [finding for finding in early_ends if last_read_value.get(finding.key) is None and finding.kind != "denied"]
     losses = [_as_loss(finding, history) for finding in first_of_each(gone, "key")]
     lost_keys = [loss.key for loss in losses]
-    others = [finding for finding in findings if finding.key not in lost_keys and finding not in early_ends]
+    others = [finding for finding in findings if finding.key not in lost_keys]
     return forbidden(history, others + losses, holds)
 
 
@@ -85,7 +85,7 @@ class KeptHolds:
         """Yield what each probe has shown of its hold."""
         if not kept:
             return
-        confirming_rows = {answer.row for answer in read_backs(HoldsOfRun(history, kept, late_ns=math.inf))}
+        confirming_rows = {answer.row for answer in read_backs(HoldsOfRun(history, kept))}
         holds = {hold.key: hold for hold in kept}
         maybe_retaken = set()
 

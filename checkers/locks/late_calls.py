@@ -9,7 +9,7 @@ A disturbed hold no longer conflicts with later grants. Such a case is reported 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import accumulate
 
 from kingslayer.checkers.excuses import Symptom, SymptomKind
@@ -23,10 +23,12 @@ class HoldDisturbance:
 
     Args:
         holds: the holds of one resource, in the order of their grants' invocations.
+        fs: the operations that can disturb a hold, if not all can.
     """
 
-    def __init__(self, holds: Sequence[Hold]) -> None:
+    def __init__(self, holds: Sequence[Hold], fs: Collection[str] | None = None) -> None:
         self._holds = holds
+        self._fs = fs
         self._begins = [hold.grant.begin_ns for hold in holds]
         # The running maximum is sorted, so a bisection finds the first hold that a call can reach.
         self._ends = [*accumulate(map(self._end_ns, holds), max)]
@@ -41,7 +43,7 @@ class HoldDisturbance:
 
     def symptoms(self, name_of: Callable[[RecordedOperation], str]) -> list[Symptom]:
         """Disturb the holds. Return a symptom for each conflict that only a call of unknown outcome explains."""
-        calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call]
+        calls = [call for hold in self._holds for call in (hold.late, *hold.retries) if call and self._disturbs(call)]
         symptoms = []
         for call in calls:
             if call.outcome != "info":
@@ -65,6 +67,9 @@ class HoldDisturbance:
             symptoms.append(Symptom(seen, kinds=(SymptomKind.LATE_RELEASE,)))
         return symptoms
 
+    def _disturbs(self, call: RecordedOperation) -> bool:
+        return self._fs is None or call.invocation.f in self._fs
+
     def _disturb(self, begin_ns: int, end_ns: int) -> None:
         """Mark the holds that a late call between these times may have ended.
 
@@ -76,5 +81,5 @@ class HoldDisturbance:
             for hold in self._holds[bisect_left(self._ends, begin_ns) : bisect_right(self._begins, end_ns)]:
                 was_late = hold.late
                 hold.disturbed_ns = min(hold.disturbed_ns, begin_ns)
-                if hold.late and not was_late:
+                if hold.late and not was_late and self._disturbs(hold.late):
                     spans.append((hold.late.begin_ns, hold.late.end_ns))

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.evidence.pieces import EvidencePiece
+from kingslayer.checkers.evidence.pieces import Agrees
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
 from kingslayer.checkers.own.reading import read_requests
 from kingslayer.checkers.own.steps import KeyJudge, own_premise
@@ -50,7 +50,7 @@ class OwnPromise:
 
     def __init__(self, primitive: Primitive, promise: Promise, *, needs_evidence: bool = True) -> None:
         self.name = promise.name
-        self.evidence: list[EvidencePiece] = []
+        self.evidence: list[Agrees] = []
         self._primitive = primitive
         self._promise = promise
         self._rule = primitive.rules[promise.name]
@@ -67,7 +67,7 @@ class OwnPromise:
         except ContractError as error:
             return _mistake(self.name, error)
 
-        self.evidence = [result for result in results if isinstance(result, EvidencePiece)]
+        self.evidence = [result for result in results if isinstance(result, Agrees)]
         findings = forbidden(history, (result for result in results if isinstance(result, Finding)))
         unchecked = [result for result in results if isinstance(result, checks.Check)]
         undecided = [check for check in unchecked if check.required]
@@ -83,7 +83,7 @@ class OwnPromise:
         why = f"the promise {self.name} has no evidence: its function {lack}"
         return checks.not_checked(self.name, why) if self._needs_evidence else checks.gap(self.name, why)
 
-    def _results(self, history: History) -> Iterable[Finding | EvidencePiece | checks.Check]:
+    def _results(self, history: History) -> Iterable[Finding | Agrees | checks.Check]:
         """Apply the user's rule: a function to the whole history, or a step function or a model to each key."""
         operations = read_requests(history, self._primitive)
         if isinstance(self._rule, HistoryRule):
@@ -97,15 +97,15 @@ class OwnPromise:
 
     def _by_function(
         self, rule: HistoryRule, operations: Mapping[Request, RecordedOperation]
-    ) -> list[Finding | EvidencePiece]:
+    ) -> list[Finding | Agrees]:
         """Return one result for each answer, however often the function names it."""
         promise = self._promise
-        results: dict[Request, Finding | EvidencePiece] = {}
+        results: dict[Request, Finding | Agrees] = {}
         for judgement in rule.function(Requests(operations, self._roles)) or ():
             match judgement:
                 case Kept(earlier=Request() as earlier, answer=Request() as answer):
                     if {earlier.outcome, answer.outcome} <= {"ok", "refused"}:
-                        results.setdefault(answer, EvidencePiece(promise, operations[earlier], operations[answer]))
+                        results.setdefault(answer, Agrees(operations[earlier], operations[answer]))
                 case Broken(sentence=str()) if all(isinstance(request, Request) for request in judgement.requests):
                     wrong = judgement.requests[-1]
                     events = events_of(*(operations[request] for request in judgement.requests))

@@ -11,7 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kingslayer.api.errors import ContractError
-from kingslayer.checkers.evidence.pieces import ONLY_NOW, EvidencePiece
+from kingslayer.checkers.evidence.pieces import ONLY_NOW, Agrees
 from kingslayer.checkers.findings import Finding, events_of
 from kingslayer.checkers.own.sessions import Sessions
 from kingslayer.checkers.own.specification import ANYTHING, OwnSpecification, OwnState, Search, TooManyOrders
@@ -84,7 +84,7 @@ class KeyJudge:
         renewals = [request for request in requests if self._roles.get(request.f) is Role.RENEW]
         return ends_ns | {renewal: by_grant[renewal.grant] for renewal in renewals if renewal.grant in by_grant}
 
-    def results(self) -> Iterator[Finding | EvidencePiece | checks.Check]:
+    def results(self) -> Iterator[Finding | Agrees | checks.Check]:
         """Yield for each key its first wrong answer, or its evidence, or why it is undecided."""
         informative = Requests(request for request in self._operations if not self._says_nothing(request))
         for key, requests in informative.by_key().items():
@@ -98,7 +98,7 @@ class KeyJudge:
             gap = checks.gap(name, f"on {share}, {name} needed the result of a lost answer, and judged no later one")
             yield replace(gap, counts={UNJUDGED_KEYS: self.unjudged_keys})
 
-    def _within_limits(self, key: object, requests: Requests) -> list[Finding | EvidencePiece | checks.Check]:
+    def _within_limits(self, key: object, requests: Requests) -> list[Finding | Agrees | checks.Check]:
         """Judge a key. If its lost results have too many orders, it is judged only up to the first of them."""
         for result_types in (self._result_types, None):
             with suppress(TooManyOrders):
@@ -113,7 +113,7 @@ class KeyJudge:
 
     def _of_key(
         self, requests: Requests, result_types: Mapping[str, Any] | None
-    ) -> Iterator[Finding | EvidencePiece | checks.Check]:
+    ) -> Iterator[Finding | Agrees | checks.Check]:
         """Yield the first wrong answer on one key, or else the key's evidence."""
         steps = self._delays.applied_to([*map(self._step_of, requests)], Role.TAKE)
         by_row = {self._operations[request].row: request for request in requests}
@@ -186,15 +186,15 @@ class KeyJudge:
 
     def _piece(
         self, answer: AnsweredRequest, changes: Sequence[AnsweredRequest], specification: OwnSpecification
-    ) -> EvidencePiece:
+    ) -> Agrees:
         """Return an answer as evidence, tied to the last earlier change if the answer depends on earlier changes."""
         earlier = changes[: bisect_left(changes, answer.operation.invoke, key=_RETURN)]
         if not specification.depends_on(answer, earlier):
-            return EvidencePiece(self._promise, answer.operation, answer.operation, ONLY_NOW)
+            return Agrees(answer.operation, answer.operation, ONLY_NOW)
         last = earlier[-1]
         has_expired = last.ttl_ns and answer.may_be_after(last.valid_until_ns)
         binds_until_ns = ONLY_NOW if has_expired else NEVER_COMPLETES
-        return EvidencePiece(self._promise, last.operation, answer.operation, binds_until_ns)
+        return Agrees(last.operation, answer.operation, binds_until_ns)
 
     def _finding(
         self, request: Request, changes: Sequence[AnsweredRequest], specification: OwnSpecification

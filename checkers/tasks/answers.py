@@ -62,11 +62,11 @@ class TaskAnswers:
         claims = self.claims
         specification: TaskSpecification = promises.TASKS.specification(claims.promised, claims.features.redelivery_s)
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
-        tasks = TaskHistory(history)
+        tasks = TaskHistory.of(history)
         delays = AllowedDelays(history, (op.operation for log in tasks.logs.values() for op in log.grants))
         backlog = Backlog(tasks, claims.timeout_s)
         unknown_open_claims = [op for op in tasks.open_claims if op.possible and not op.succeeded]
-        of_rules = findings_by_key(claims.findings(history, tasks, claims.certain_timeout_s))
+        of_rules = findings_by_key(claims.findings(history, claims.certain_timeout_s))
 
         findings = []
         answer_count = 0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from functools import cached_property
-from typing import Final
+from functools import cached_property, partial
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -41,6 +41,13 @@ _CAUSES: Final = ("claimed after its completion", "double claim")
 _RANK_HINT: Final = "if the service takes the smallest number first, send {task.rank} as the priority"
 
 
+class _ReadClaims(NamedTuple):
+    """The claims of each task, and the conflicts among them that only a late report of unknown outcome explains."""
+
+    by_task: dict[str, list[ClaimHold]]
+    symptoms: list[Symptom]
+
+
 @dataclass(frozen=True)
 class Claims:
     """One worker at a time has each task, and a completed task stays completed. Optional parts add rules.
@@ -56,8 +63,8 @@ class Claims:
       that there is nothing to claim, although there was a task. With both `lasting_status` and `exhaustive_claims`, a
       "stale status" that says "claimed" before any claim can have taken the task.
 
-    Cannot detect: tasks that are never handed out, which Redelivery finds. Without `fenced_reports`: a double claim
-    after the failure of a former owner. Without `exact_retries`: too many retries after timeouts, which many queues do
+    Cannot detect: tasks that are never handed out, which Redelivery finds. A double claim after a former
+    worker's report that lacks `fenced_reports`. Without `exact_retries`: too many retries after timeouts, which many queues do
     not count. Preferred workers and affinity, which a service may ignore.
 
     Cost: O(n log n), and quadratic in the claims and statuses of one task. Each claim that names no task also looks at
@@ -107,14 +114,16 @@ class Claims:
             HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
         """
         promised = self.promised
-        tasks = TaskHistory(history, needs_epochs=promises.EPOCHS in promised)
-        findings, symptoms = self._examine(history, tasks, self.certain_timeout_s)
+        tasks = TaskHistory.of(history)
+        if promises.EPOCHS in promised:
+            tasks.require_epochs(history)
+        findings, symptoms = self._examine(history, self.certain_timeout_s)
         findings = forbidden(history, findings, self.holds(history))
         first_findings = first_of_each(findings, "key")
         results = []
         # What is wrong only under the guessed timeout proves nothing. The first such case makes the verdict unknown.
         if self.is_guess:
-            for doubt in first_of_each(forbidden(history, self.findings(history, tasks, self.timeout_s))):
+            for doubt in first_of_each(forbidden(history, self.findings(history, self.timeout_s))):
                 why = f"if claims last for {self.timeout_s:g} s, then {doubt.summary}. Give their timeout as ttl_s"
                 results.append(checks.not_checked(self.name, why))
 
@@ -142,29 +151,44 @@ class Claims:
 
     def holds(self, history: History) -> Iterator[ClaimHold]:
         """Yield each claim."""
-        reader = ClaimReader(history, self.features, self.timeout_s)
-        for log in TaskHistory(history).logs.values():
-            yield from reader.holds(log)
+        for holds in self._read(history, self.timeout_s).by_task.values():
+            yield from holds
 
-    def findings(self, history: History, tasks: TaskHistory, timeout_s: float) -> list[Finding]:
+    def findings(self, history: History, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""
-        findings, _ = self._examine(history, tasks, timeout_s)
+        findings, _ = self._examine(history, timeout_s)
         return findings
 
-    def _examine(self, history: History, tasks: TaskHistory, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
-        """Apply all rules to all tasks. Return the anomalies, and the conflicts that a late report may explain."""
+    def _read(self, history: History, timeout_s: float) -> _ReadClaims:
+        """Return the claims of each task, if they last for `timeout_s`."""
+
+        def read() -> _ReadClaims:
+            readers: dict[float, ClaimReader] = {}
+            by_task = {}
+            for log in TaskHistory.of(history).logs.values():
+                task_timeout_s = self._timeout_of(log, timeout_s)
+                if task_timeout_s not in readers:
+                    readers[task_timeout_s] = ClaimReader(history, self.features, task_timeout_s)
+                by_task[log.id] = readers[task_timeout_s].holds(log)
+            return _ReadClaims(by_task, [symptom for reader in readers.values() for symptom in reader.symptoms])
+
+        return history.derived(("claims", repr(self.features), timeout_s), read)
+
+    def _examine(self, history: History, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
+        """Return the anomalies, and the conflicts that a late report may explain."""
+        claims = self._read(history, timeout_s)
+        key = (type(self), repr(self.features), timeout_s)
+        return history.derived(key, partial(self._apply_rules, TaskHistory.of(history), claims)), claims.symptoms
+
+    def _apply_rules(self, tasks: TaskHistory, claims: _ReadClaims) -> list[Finding]:
+        """Apply all rules to all tasks."""
         promised = self.promised
         rules = PromiseRules(promises.TASKS, promised)
-        readers: dict[float, ClaimReader] = {}
         anomalies: list[Finding] = []
         for log in tasks.logs.values():
-            # A task that has tested the description or the capacity was submitted before this history began.
-            if log.id.startswith((TRIAL_PREFIX, PROBE_PREFIX)) or log.may_be_two_tasks(promised):
+            if log.is_from_before or log.may_be_two_tasks(promised):
                 continue
-            task_timeout_s = self._timeout_of(log, timeout_s)
-            if task_timeout_s not in readers:
-                readers[task_timeout_s] = ClaimReader(history, self.features, task_timeout_s)
-            holds = readers[task_timeout_s].holds(log)
+            holds = claims.by_task[log.id]
 
             # Leave out the late reports that the queue may have acknowledged and ignored.
             effective = log
@@ -175,7 +199,7 @@ class Claims:
         # Put the kinds first that explain a task's other anomalies.
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
         anomalies += PromiseRules(promises.TASKS, promised, RuleScope.QUEUE).findings([QueueReading(tasks, promised)])
-        return anomalies, [symptom for reader in readers.values() for symptom in reader.symptoms]
+        return anomalies
 
     def _timeout_of(self, log: TaskLog, default_s: float) -> float:
         """Return how long the claims of a task last at least.

@@ -7,8 +7,10 @@ and its `ending`, the report that gave it back.
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
+from typing import Final
 
 from kingslayer.api.facet_values import UNNUMBERED
 from kingslayer.api.features import Features
@@ -17,7 +19,7 @@ from kingslayer.checkers.leases.connections import ClientConnections
 from kingslayer.checkers.life_cycles import is_of_cycle
 from kingslayer.checkers.locks.hold import UNLIMITED_NS, Hold
 from kingslayer.checkers.locks.late_calls import HoldDisturbance
-from kingslayer.checkers.tasks.operations import REPORTS, TaskLog, TaskOp
+from kingslayer.checkers.tasks.operations import ENDS, REPORTS, TaskLog, TaskOp
 from kingslayer.contract.expiry import earliest_expiry_ns
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import NEVER_COMPLETES, History
@@ -27,6 +29,8 @@ from kingslayer.primitives.registry import resolve
 from kingslayer.promises.facts import WHOLE_PROTOCOL
 from kingslayer.promises.row import Promise
 from kingslayer.units import SECOND_NS
+
+_ABOUT_A_CLAIM: Final = (*ENDS, "heartbeat")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -42,6 +46,8 @@ class ClaimHold(Hold):
         renewals: those heartbeats.
         revival, revived_ns: the last heartbeat that the owner sent later and that was accepted, and what it promises.
         confirmation: the last accepted report, if only the owner's reports are accepted.
+        checked: the kinds of reports that the queue accepts only from the owner.
+        unfenced: the kinds of reports by which a former worker may change this claim.
     """
 
     op: TaskOp
@@ -54,6 +60,8 @@ class ClaimHold(Hold):
     revival: TaskOp | None = None
     revived_ns: int = 0
     confirmation: TaskOp | None = None
+    checked: Collection[str] = ()
+    unfenced: Collection[str] = ()
 
     @property
     def holder(self) -> str:
@@ -64,6 +72,35 @@ class ClaimHold(Hold):
     def ends(self) -> list[TaskOp]:
         """The reports that may have ended it."""
         return [op for op in self.reports if op.possible and op.f != "heartbeat"]
+
+    @property
+    def binding_completion(self) -> TaskOp | None:
+        """The accepted completion that ended it, unless the queue may have ignored that because it was late."""
+        for end in self.ends[:1]:
+            if end.succeeded and end.f == "complete" and (end.end < self.promised_ns or end.f in self.checked):
+                return end
+        return None
+
+    def follows(self, earlier: ClaimHold) -> bool:
+        """Return whether it was certainly granted after another claim.
+
+        That is so if it was asked for later. It is also so if its answer came later, and it was still valid then.
+        """
+        if earlier.op.end < self.op.begin:
+            return True
+        return earlier.op.end < self.op.end < min(self.promised_ns, self.disturbed_ns)
+
+    def late_report(self, holds: Sequence[ClaimHold], until_ns: int) -> TaskOp | None:
+        """Return a report about another of the task's `holds` that may have ended this claim by some time."""
+        if not self.unfenced:
+            return None
+        for other in holds:
+            for op in (*other.reports, *other.repeats) if other is not self else ():
+                is_timely_end = op.operation is other.ending and not other.late
+                may_meet_claim = op.possible and op.begin <= until_ns and self.op.begin <= op.end
+                if op.f in self.unfenced and op.f != "heartbeat" and may_meet_claim and not is_timely_end:
+                    return op
+        return None
 
 
 class ClaimReader:
@@ -80,6 +117,8 @@ class ClaimReader:
         # Many queues acknowledge a report about a finished task, and ignore it. Only one that implements the whole
         # Tasks protocol must refuse it.
         self._allows_idempotence = WHOLE_PROTOCOL not in self._promised.facts
+        self._checked = [f for f in _ABOUT_A_CLAIM if self._promised.covers(promises.OWNER_CHECK, f)]
+        self._unfenced = [f for f in _ABOUT_A_CLAIM if not self._promised.covers(promises.FENCED_REPORTS, f)]
         self._timeout_s = timeout_s if features.expires else None
         self._connections = ClientConnections(history) if features.needs_connection else None
 
@@ -87,22 +126,24 @@ class ClaimReader:
         """Return the claims of a task by invocation, each with its reports and the time for which it was certain."""
         holds = [self._hold_of(log, op) for op in log.grants]
         _assign_reports(log, holds)
+        is_withdrawn = any(self._is_withdrawn(promises.FENCED_REPORTS, hold) for hold in holds)
+        unfenced = _ABOUT_A_CLAIM if is_withdrawn else self._unfenced
         for hold in holds:
+            hold.unfenced = unfenced
+            hold.checked = () if self._is_withdrawn(promises.OWNER_CHECK, hold) else self._checked
             _note_answers(hold)
             self._apply_accepted_reports(log, hold)
             self._set_end(hold)
-        # Without this promise, a former worker's report may end the present claim.
-        if not all(self._keeps(promises.FENCED_REPORTS, hold) for hold in holds):
-            self.symptoms += HoldDisturbance(holds).symptoms(attrgetter("who"))
+        if unfenced:
+            self.symptoms += HoldDisturbance(holds, unfenced).symptoms(attrgetter("who"))
         return holds
 
-    def _keeps(self, promise: Promise, hold: ClaimHold) -> bool:
-        """Return whether the service makes a promise from the grant of a claim until the last report about it."""
-        is_made = promise in self._promised
-        if not (is_made and self._freedoms.contract.withdrawals):
-            return is_made
+    def _is_withdrawn(self, promise: Promise, hold: ClaimHold) -> bool:
+        """Return whether `without` lifts a promise between the grant of a claim and the last report about it."""
+        if not self._freedoms.contract.withdrawals:
+            return False
         seen_ns = max(op.events[-1].time for op in (hold.op, *hold.reports))
-        return not any(self._freedoms.permissions(promise.name, Premise(hold.op.begin, seen_ns, ())))
+        return any(self._freedoms.permissions(promise.name, Premise(hold.op.begin, seen_ns, ())))
 
     def _hold_of(self, log: TaskLog, grant: TaskOp) -> ClaimHold:
         """Return a grant's hold, with the shortest timeout that may apply: the task's, or the claim's."""
@@ -128,7 +169,7 @@ class ClaimReader:
                 hold.promised_ns = self.lasts_until_ns(hold, op)
                 hold.renewals.append(op)
             # A queue that checks owners refuses a former worker, so this worker still had the task.
-            if self._keeps(promises.OWNER_CHECK, hold):
+            if op.f in hold.checked:
                 hold.confirmation = op
                 if op.f == "heartbeat" and is_late:
                     hold.revival = op

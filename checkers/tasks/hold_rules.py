@@ -40,7 +40,8 @@ def overlapping_claims(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were valid at the same time."""
     # A queue that gives one task to everybody has a quadratic number of conflicts.
     for first, second in islice(conflicts(reading.holds), MAX_REPORTED):
-        yield _conflict(reading, first, second)
+        if not first.completion_before(second):  # that is for `claims_after_completion`
+            yield _conflict(reading, first, second)
 
 
 @_blames_ids
@@ -99,14 +100,17 @@ def claims_after_completion(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were asked for after the task had certainly been completed."""
     log = reading.log
     holds = reading.holds
+    if promises.FINAL_COMPLETION not in reading.promised:
+        return
     for completed in holds:
-        if not completed.completion:
+        # The queue may have ignored a late completion if the task was finished. A later claim is wrong then, too.
+        completion = completed.binding_completion
+        if completion is None or (not completed.completion and completed.late_report(holds, completion.end)):
             continue
-        later_claim = next(filter(completed.completion_before, holds), None)
+        later_claim = next((hold for hold in holds if completion.end < hold.op.begin), None)
         if later_claim is None:
             continue
 
-        completion = completed.ends[0]
         summary = f"the service accepted {_report(completion)}, and later task {log.id} was {later_claim.op.granted}"
         failures = [
             op for op in log.ends if op.possible and op.f == "fail" and completion.begin < op.begin < later_claim.op.end
@@ -211,16 +215,12 @@ def lost_early(reading: TaskReading) -> Iterator[Finding]:
     """Find the reports that were refused although their claim had neither expired nor been ended."""
     log = reading.log
     holds = reading.holds
-    # Without fenced reports, another worker's late report may rightly have ended a claim.
-    if len(holds) > 1 and promises.FENCED_REPORTS not in reading.promised:
-        return
-    if log.task and log.task.deadline_s is not None:  # the deadline may end a valid claim
-        return
     for hold in holds:
         for op in (op for op in hold.reports if op.is_refusal):
             # `alive_ns` is when the same worker asked for the task again, which may have replaced this claim.
             certain_until_ns = min(hold.promised_ns, hold.alive_ns, *(end.begin for end in hold.ends))
-            if op.end < certain_until_ns:
+            may_have_ended = log.may_be_past_deadline(op.end) or hold.late_report(holds, op.end)
+            if op.end < certain_until_ns and not may_have_ended:
                 summary = (
                     f"task {log.id} was {hold.op.granted}, but the service refused {_report(op)} before that "
                     "claim had expired"

@@ -7,14 +7,14 @@ takes it. A failed operation has `observed` only if the queue itself refused it.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET
 
 from kingslayer.api.errors import HistoryError
-from kingslayer.api.facet_values import UNNUMBERED
+from kingslayer.api.facet_values import PROBE_PREFIX, TRIAL_PREFIX, UNNUMBERED
 from kingslayer.api.facets import Claim, Task, TaskStatus
 from kingslayer.checkers.moved_holders import MovedHolders
 from kingslayer.checkers.races import REUSE, SECOND_USE, trigger_of, twin_of, without_answer
@@ -160,6 +160,17 @@ class TaskLog:
         return self.submits[0].task if len(self.submits) == 1 else None
 
     @property
+    def is_from_before(self) -> bool:
+        """Whether the task has tested the description or the capacity, before this history began."""
+        is_probe: bool = self.id.startswith((TRIAL_PREFIX, PROBE_PREFIX))
+        return is_probe
+
+    def may_be_past_deadline(self, time_ns: int) -> bool:
+        """Return whether the task's deadline may have passed by a time, which may end a valid claim."""
+        deadlines = ((op.begin, op.task.deadline_s) for op in self.submits if op.task and op.task.deadline_s)
+        return any(earliest_expiry_ns(sent_ns, deadline_s * SECOND_NS) <= time_ns for sent_ns, deadline_s in deadlines)
+
+    @property
     def acknowledgement(self) -> TaskOp | None:
         """The first submit that succeeded. It may repeat one with an unknown outcome."""
         return next((op for op in self.submits if op.succeeded), None)
@@ -252,7 +263,7 @@ class TaskHistory:
         HistoryError: an operation is not one on tasks, its value is malformed, or the history's events do not pair.
     """
 
-    def __init__(self, history: History, *, needs_epochs: bool = False) -> None:
+    def __init__(self, history: History) -> None:
         self.logs: dict[Any, TaskLog] = {}
         self.open_claims: list[TaskOp] = []
         self.refused: list[tuple[Any, TaskOp]] = []
@@ -261,11 +272,21 @@ class TaskHistory:
                 continue
             # A twin reports on another worker's claim. The queue may ignore that, whatever it answers.
             op = _read(history, operation if twin_of(operation) is None else without_answer(operation))
-            if needs_epochs and op.claim and op.claim.epoch == UNNUMBERED:
-                raise _malformed(history, op.events[-1], "returns a claim without an epoch")
             # Of the failed operations, keep those whose refusal may be wrong: empty claims, and calls about a claim.
             if op.possible or op.found_none or op.f in (*ENDS, "heartbeat"):
                 self._add(op.task.id if op.task else operation.invocation.key, op)
+
+    @classmethod
+    def of(cls, history: History) -> TaskHistory:
+        """Return the one that all checkers of a history share."""
+        return history.derived("tasks", partial(cls, history))
+
+    def require_epochs(self, history: History) -> None:
+        """Raise HistoryError if a claim has no epoch."""
+        for log in self.logs.values():
+            for op in log.grants:
+                if op.epoch == UNNUMBERED:
+                    raise _malformed(history, op.events[-1], "returns a claim without an epoch")
 
     @cached_property
     def unknown_open_claims(self) -> list[int]:

@@ -138,7 +138,7 @@ class _Audit:
     def __init__(self, checker: Redelivery, history: History) -> None:
         self._checker = checker
         self._history = history
-        self._tasks = TaskHistory(history)
+        self._tasks = TaskHistory.of(history)
         self.ledger = checker.new_ledger()
         self.acknowledged = [log for log in self._tasks.logs.values() if log.acknowledgement]
         self._unknown = [op for op in self._tasks.open_claims if op.possible and not op.succeeded]

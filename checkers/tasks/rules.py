@@ -14,6 +14,7 @@ from itertools import pairwise
 from typing import Final
 
 from kingslayer.checkers.findings import Finding, events_of
+from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.tasks.operations import UNNAMED, TaskLog, TaskOp
 from kingslayer.checkers.tasks.reading import TaskReading
 from kingslayer.checkers.words import seconds, show
@@ -27,17 +28,43 @@ _NOUNS: Final = {"complete": "completion", "fail": "failure", "offer": "offer", 
 
 
 def epochs_differ(reading: TaskReading) -> Iterator[Finding]:
-    """No two workers get a task at the same epoch.
-
-    The same worker may get its own claim again.
-    """
+    """No two claims of a task have the same epoch. A worker may get its own claim again, until it has ended it."""
     log = reading.effective
     for earlier, other in pairwise(sorted(log.grants, key=lambda op: (op.epoch, op.end))):
-        if earlier.epoch == other.epoch and earlier.new_holder != other.new_holder:
-            summary = (
-                f"task {log.id} was {earlier.granted} and {other.granted}: two claims must not have the same epoch"
-            )
+        if earlier.epoch != other.epoch:
+            continue
+        both = f"task {log.id} was {earlier.granted} and {other.granted}"
+        if earlier.new_holder != other.new_holder:
+            summary = f"{both}: two claims must not have the same epoch"
             yield Finding("double claim", summary, events_of(earlier, other), log.id)
+        elif end := _end_between(reading, earlier, other):
+            summary = f"{both}, although {_accepted(log, end)} in between: epochs must grow"
+            yield Finding("epoch went back", summary, events_of(earlier, end, other), log.id, wrong=other)
+
+
+def _end_between(reading: TaskReading, grant: TaskOp, later: TaskOp) -> TaskOp | None:
+    """Return the timely report that had ended a claim before a later one was asked for."""
+    ends = (end for hold in reading.holds if hold.op is grant for end in hold.ends if end.end < hold.promised_ns)
+    return next((end for end in ends if end.succeeded and end.end < later.begin), None)
+
+
+def epochs_of_overlapping_claims(reading: TaskReading) -> Iterator[Finding]:
+    """A claim that is still valid when its answer arrives has a greater epoch than the claim that arrived before."""
+    if promises.EXCLUSION not in reading.promised:
+        return
+    log = reading.log
+    claims = sorted((hold for hold in reading.holds if hold.op.f == "claim"), key=lambda hold: hold.op.end)
+    for earlier, later in pairwise(claims):
+        is_overlapping = later.op.begin <= earlier.op.end
+        is_double_claim = later.since_ns < earlier.until_ns
+        if is_overlapping and later.follows(earlier) and later.op.epoch < earlier.op.epoch and not is_double_claim:
+            summary = (
+                f"task {log.id} was {earlier.op.granted}, and then it was {later.op.granted}, which was still valid "
+                "when its answer arrived: epochs must grow"
+            )
+            # The order follows from exclusion, so whatever allows a double claim allows this, too.
+            premise = premise_for("double claim", min(earlier.op.begin, later.op.begin), later.op.end)
+            yield Finding("epoch went back", summary, events_of(earlier.op, later.op), log.id, premise=premise)
 
 
 def epochs_grow(reading: TaskReading) -> Iterator[Finding]:
@@ -98,7 +125,7 @@ def nothing_stale_is_accepted(reading: TaskReading) -> Iterator[Finding]:
 
     for op in log.ends:
         newer_index = bisect_right(epochs, op.ended_epoch)
-        if not op.succeeded or newer_index == len(grants):
+        if not op.succeeded or newer_index == len(grants) or not reading.promised.covers(promises.OWNER_CHECK, op.f):
             continue
         first_newer = firsts[newer_index]
         next_newer = grants[newer_index]

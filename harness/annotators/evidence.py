@@ -1,4 +1,4 @@
-"""Collects the evidence of a run for its summary, and puts one example of each count into words."""
+"""Has each promise read a run, counts the evidence, and puts one example of each count into words."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from kingslayer.checkers.evidence import data
-from kingslayer.checkers.evidence.pieces import EvidencePiece, JudgedRun, Pieces, in_columns
+from kingslayer.checkers.evidence.accounts import Accounts
+from kingslayer.checkers.evidence.pieces import Agrees, JudgedRun, Pieces, in_columns
 from kingslayer.checkers.evidence.tally import Count, tally
 from kingslayer.checkers.words import show
 from kingslayer.history.evidence import ALL, Evidence
@@ -33,12 +34,15 @@ class _Step(NamedTuple):
 
 
 def evidence_of(
-    history: History, checkers: Sequence[Checker], promised: Collection[str]
+    history: History, checkers: Sequence[Checker], promised: Collection[str], accounts: Accounts
 ) -> dict[str, dict[str, Evidence]]:
-    """Return the evidence for the promises with these names, by promise and fault family."""
+    """Return the evidence for the promises with these names, by promise and fault family.
+
+    The answers that contradict one of them go into `accounts`.
+    """
     evidence: dict[str, dict[str, Evidence]] = {}
     run = JudgedRun(history, checkers, promised)
-    counts = tally(history, _within_eras(_pieces(run), history))
+    counts = tally(history, _within_eras(_pieces(run, accounts), history))
     for (promise, fault), count in counts.items():
         if promise.name in promised:
             by_fault = evidence.setdefault(promise.name, {})
@@ -47,23 +51,26 @@ def evidence_of(
     return evidence
 
 
-def _pieces(run: JudgedRun) -> Iterator[Pieces]:
+def _pieces(run: JudgedRun, accounts: Accounts) -> Iterator[Pieces]:
     """Yield the evidence for every promise. Even a promise that the service does not make may show durability."""
-    single_pieces: list[EvidencePiece] = []
     for primitive in every().values():
         # Each primitive reads the history once, for all its promises. `loaded` is the function that a Code names.
-        reading = primitive.reading.loaded(run, primitive)
-        if reading is None:
+        of_run = primitive.reader.loaded(run, primitive)
+        if of_run is None:
             continue
         for promise in primitive.promises:
-            pieces = promise.evidence.loaded(reading, promise) if promise.evidence else ()
-            if isinstance(pieces, Pieces):
-                yield pieces
-            else:
-                single_pieces += pieces
+            readings = promise.reading.loaded(of_run) if promise.reading else run.own_evidence(promise)
+            if isinstance(readings, Pieces):
+                yield readings._replace(promise=promise)
+                continue
 
-    if single_pieces:
-        yield from in_columns(run.history, single_pieces)
+            agreeing = []
+            for reading in readings:
+                if isinstance(reading, Agrees):
+                    agreeing.append(reading)
+                elif promise.name in run.promised:
+                    accounts.add(promise, reading, of_run.holds_of(reading.key))
+            yield from in_columns(run.history, promise, agreeing)
     yield data.of_canaries(run.history)
 
 

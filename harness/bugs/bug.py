@@ -30,7 +30,7 @@ class AnomalyTraits(NamedTuple):
         published: the name of the published bug whose signature it has.
         is_plain_exit: the server has raised no alarm, so `message` has its exit code and its last line.
         is_of_script: its key belongs to a script, and not to the workload's usual clients.
-        also_breaks: for a lost kept hold, the promises under which a script would report its end.
+        contradicts: for a lost kept hold, the promises under which a script would report its end.
         durability: for a lost canary or kept hold, the promise of durability whose mark excuses it.
         last_crash: for a server that never recovered and is dead, the crash that ended its last start.
         withdrawal: the advice under which it would be by design, if the system is a user's and its fault is certain.
@@ -45,7 +45,7 @@ class AnomalyTraits(NamedTuple):
     is_plain_exit: bool = False
     is_of_script: bool = False
     crash: Crash = Crash()
-    also_breaks: tuple[str, ...] = ()
+    contradicts: tuple[str, ...] = ()
     durability: str = ""
     last_crash: Crash = Crash()
     withdrawal: str = ""
@@ -207,7 +207,7 @@ class Bug(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_
     def _may_break_promise_of(self, anomaly: AnomalyTraits) -> bool:
         if not self.promises or anomaly.promise in self.promises:
             return True
-        return bool(self.under) and not set(self.promises).isdisjoint(anomaly.also_breaks)
+        return bool(self.under) and not set(self.promises).isdisjoint(anomaly.contradicts)
 
     def _has_kind_of(self, anomaly: AnomalyTraits) -> bool:
         return not self.is_limited_to_kinds or anomaly.kind in self.kinds

@@ -185,7 +185,7 @@ def sightings_in(
             message=alarm or last_words,
             is_plain_exit=bool(last_words),
             is_of_script=is_of_cycle(anomaly.key) or is_kept(anomaly.key),
-            also_breaks=_also_broken(anomaly, contract),
+            contradicts=_also_broken(anomaly, contract),
             durability=_durability(anomaly, PromiseRun(tested_config.workload, summary)),
             place=anomaly.place or "",
             published=published_bug.name if published_bug else "",

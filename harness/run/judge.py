@@ -20,6 +20,7 @@ from kingslayer.checkers.by_contract import checked_by_contract
 from kingslayer.checkers.circumstances import with_circumstances
 from kingslayer.checkers.every_run.server_ends import interference
 from kingslayer.checkers.every_run.stats import OK_MIN, Stats, errors_without_fault
+from kingslayer.checkers.evidence.accounts import Accounts
 from kingslayer.checkers.restores import checked_by_era
 from kingslayer.checkers.ttl_limit import with_ttl_limit
 from kingslayer.contract.freedoms import freedoms_of, under_contract
@@ -32,7 +33,7 @@ from kingslayer.harness.run.signals.deadline import unlimited
 from kingslayer.history.causes import Problem
 from kingslayer.history.history import History
 from kingslayer.history.lines import without_collections
-from kingslayer.history.verdict import Anomaly, Seconds, Summary, Verdict
+from kingslayer.history.verdict import Anomaly, Seconds, Summary, Verdict, merge
 
 if TYPE_CHECKING:
     from kingslayer.api.protocols import Checker
@@ -132,6 +133,15 @@ def judge(
     if took_s > SLOW_S and not COMPILED:
         warn(f"the check took {took_s:.0f} s. {COMPILE}")
 
+    # Evidence counts only if all checkers finished. An unfinished checker might have found an answer to be wrong.
+    evidence = {}
+    accounts = Accounts(history, checked.verdict)
+    if promises and checked.have_all_finished:
+        with without_collections():
+            evidence = evidence_of(history, unlimited(checkers), promises, accounts)
+    if doubt := accounts.verdict():
+        checked = checked._replace(verdict=merge([checked.verdict, doubt]))
+
     summary = decide(
         history,
         checked,
@@ -144,21 +154,17 @@ def judge(
         of_run=of_run,
     )
 
-    # Evidence counts only if all checkers finished. An unfinished checker might have found an answer to be wrong.
-    evidence = {}
-    if promises and checked.have_all_finished:
-        with without_collections():
-            evidence = evidence_of(history, unlimited(checkers), promises)
-
+    anomalies = _with_circumstances(checked, history, checkers) if of_run else summary.anomalies
     summary = replace(
         summary,
-        anomalies=_with_circumstances(checked, history, checkers) if of_run else summary.anomalies,
+        anomalies=accounts.with_broken_promises(anomalies),
         seconds=Seconds(parse=round(parse_s, 3), check=round(check_s, 3)),
         seed=seed,
         store=None if store is None else str(store),
         promises=promises or UNSET,
         own_promises=own_promises or UNSET,
         evidence=evidence if promises else UNSET,
+        contradictions=accounts.contradictions() or UNSET,
     )
     if design is None:
         return summary

@@ -4,7 +4,7 @@ import pytest
 
 from kingslayer import workloads
 from kingslayer.api.features import Features
-from kingslayer.checkers.evidence.pieces import EvidencePiece
+from kingslayer.checkers.evidence.pieces import Agrees
 from kingslayer.checkers.findings import Finding
 from kingslayer.harness.run.judge import judge
 from kingslayer.history.evidence import ALL
@@ -35,17 +35,17 @@ def test_the_client_code_of_a_primitive_exists(name):
 def test_the_code_of_each_promise_exists(name):
     """A wrong reference would otherwise show only for a service that makes the promise."""
     primitive = BUILT_IN[name]
-    assert callable(primitive.reading.loaded)
+    assert callable(primitive.reader.loaded)
     for promise in primitive.promises:
-        assert promise.evidence or promise.count, promise.name
-        assert all(callable(code.loaded) for code in (*promise.rules, promise.evidence) if code)
+        assert promise.reading or promise.count, promise.name
+        assert all(callable(code.loaded) for code in (*promise.rules, promise.reading) if code)
 
 
 @pytest.mark.parametrize("name", ["register", "lock", "election", "leases", "tasks"])
 def test_a_primitive_says_how_it_is_judged(name):
     """It has a specification, and each of its promises has rules and evidence."""
     assert callable(BUILT_IN[name].specification.step)
-    assert all(promise.rules and promise.evidence for promise in BUILT_IN[name].promises)
+    assert all(promise.rules and promise.reading for promise in BUILT_IN[name].promises)
 
 
 def is_slow(hold):
@@ -57,10 +57,10 @@ def slow_grants(holds):
         yield Finding("slow grant", "a grant took more than a second", hold.grant.events, hold.key)
 
 
-def quick_grants(reading, promise):
+def quick_grants(reading):
     for hold in reading.holds:
         if not is_slow(hold):
-            yield EvidencePiece(promise, hold.grant, hold.grant)
+            yield Agrees(hold.grant, hold.grant)
 
 
 @pytest.mark.parametrize(("needs", "broken"), [("extend", ["lock.quick"]), ("longer_renewals", [])])
@@ -72,7 +72,7 @@ def test_a_new_promise_is_one_row(needs, broken, monkeypatch):
         needs=(needs,),
         situation="a grant",
         rules=(BuiltInRule(f"{__name__}:slow_grants", names_promise=True),),
-        evidence=Code(f"{__name__}:quick_grants"),
+        reading=Code(f"{__name__}:quick_grants"),
     )
     monkeypatch.setattr(LOCK, "promises", [*LOCK.promises])
     LOCK.adopt(row)

@@ -403,8 +403,8 @@ class HoldingWorkload(ABC):
         checkers: list[Checker] = [
             Holders(
                 read_holds,
-                specification.late_ns,
-                specification.delay_ns,
+                specification,
+                self.features,
                 needs_handover=is_required,
                 primitive=self._primitive,
             )

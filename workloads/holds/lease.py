@@ -217,7 +217,7 @@ class LeaseWorkload:
         live = Liveness((self._check_f, "grant"), STUCK_S)
         keys = LeasedKeys(late_s=LATE_S, features=self._features)
         specification: HoldSpecification = LEASES.specification(self._promised, LATE_S, delay_s=None)
-        holders = Holders(lease_holds, late_ns=specification.late_ns, primitive=LEASES)
+        holders = Holders(lease_holds, specification, self._features, primitive=LEASES)
         checkers: list[Checker] = [NEW_LEASES, keys, live, holders]
         if self.scripts:
             checkers.append(HoldAnswers(specification, lease_holds, [keys.findings]))

@@ -421,8 +421,8 @@ class TaskClaimWorkload:
         bound_s = self._delivery.wait_s + STUCK_S / 2
         live = Liveness(("submit", "claim"), bound_s, exclusive=("claim",))
         # `Holders` counts how often each promise was tested. `TaskAnswers` compares answers with the specification.
-        holders = Holders(claims.holds, primitive=promises.TASKS, redelivery_s=self._features.redelivery_s)
-        checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders]
+        holders = Holders(claims.holds, primitive=promises.TASKS, features=self._features)
+        checkers: list[Checker] = [NAMED_WORKERS, claims, self._delivery, live, holders, TaskAnswers(claims)]
         if self.scripts:
-            checkers += [TaskAnswers(claims), *self.scripts.checkers(claims.holds)]
+            checkers += self.scripts.checkers(claims.holds)
         return checkers

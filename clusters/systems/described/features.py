@@ -28,7 +28,7 @@ from kingslayer.api.features import (
 from kingslayer.api.optional_parts import OPTIONAL_PARTS, facets_with_parts, parts_of
 from kingslayer.clusters.systems.described.tables import require_keys, table
 from kingslayer.clusters.systems.described.templates import names_in
-from kingslayer.primitives import roles
+from kingslayer.primitives import roles, tasks
 from kingslayer.primitives.catalog import BUILT_IN, functions_of, has_sessions
 from kingslayer.primitives.lock import LOCK, LOCK_FINAL_EXPIRY
 from kingslayer.primitives.primitive import Trait
@@ -151,6 +151,10 @@ def _with_implied_features(facet: str, raw: Mapping[str, Any], declared: Feature
     """Return the declared features together with the parts and promises that the HTTP requests imply."""
     implied_parts = _implied_parts(facet, raw, declared, where)
     features = replace(declared, has=[*implied_parts, *(declared.has or ())], ends=declared.ends or "ttl")
+    if facet == "tasks" and OWNER_CHECK in declared.without:
+        # Withdraw it afterwards, by its full name, so that both names leave the same promises.
+        others = [entry for entry in declared.without if entry != OWNER_CHECK]
+        features = replace(features, without=[*others, tasks.OWNER_CHECK.name])
     if facet == "tasks" and OWNER_CHECK not in (declared.has or ()):
         features = _with_checks_of_reports(raw, declared, features)
 

@@ -9,6 +9,7 @@ from kingslayer.harness.session.views.promises import (
     Standings,
     by_change,
     by_primitive,
+    exceptions,
     how_broken,
     how_often_held,
     in_state,
@@ -46,11 +47,15 @@ def _faults_with_results(group: Sequence[Standing]) -> list[str]:
 
 
 def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Iterator[PromiseRow]:
-    """Yield the rows for the promises of one primitive: broken, not tested, withdrawn, and then held."""
+    """Yield the rows for the promises of one primitive: broken, unknown, not tested, withdrawn, and then held."""
     for standing in in_state(group, PromiseState.BROKEN):
         label = _proof(folder, standing.breaches)
         detail = "; ".join(filter(None, (how_broken(standing), _common_faults(standing))))
         yield PromiseRow(label, [standing.promise.sentence], detail, _cells(folder, standing, faults))
+
+    for standing in in_state(group, PromiseState.UNKNOWN):
+        label = ReportLink(PromiseState.UNKNOWN, "unknown", "")
+        yield PromiseRow(label, [standing.promise.sentence], standing.why_unknown)
 
     for change, sentences in by_change(group).items():
         yield PromiseRow(ReportLink(PromiseState.NOT_TESTED, "unknown", ""), sentences, change)
@@ -61,7 +66,7 @@ def _rows(folder: Path, group: Sequence[Standing], faults: Sequence[str]) -> Ite
     for standing in in_state(group, PromiseState.HELD):
         label = ReportLink(PromiseState.HELD, "valid", "", f"The situation: {standing.promise.situation}")
         if standing.cells:
-            reservations = "; ".join(standing.reservations)
+            reservations = "; ".join((*exceptions(standing), *standing.reservations))
             yield PromiseRow(label, [standing.promise.sentence], reservations, _cells(folder, standing, faults))
         else:
             yield PromiseRow(label, [standing.promise.sentence], how_often_held(standing, None))

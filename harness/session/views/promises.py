@@ -103,6 +103,8 @@ def lines(found: Standings) -> list[tuple[PromiseState, str]]:
             if len(sentences) > _ALIKE_MAX and change not in obstacles:
                 sentences = [f"{sentences[0]}, and {len(sentences) - 1} more"]
             texts += [(PromiseState.NOT_TESTED, f"{sentence}: {change}") for sentence in sentences]
+        for standing in in_state(of_system, PromiseState.UNKNOWN):
+            texts.append((PromiseState.UNKNOWN, f"{standing.promise.sentence}: {standing.why_unknown}"))
         for standing in in_state(of_system, PromiseState.BROKEN):
             texts.append((PromiseState.BROKEN, f"{standing.promise.sentence}: {how_broken(standing)}"))
 
@@ -174,8 +176,13 @@ def _change(standing: Standing) -> str:
 
 
 def how_often_held(standing: Standing, faults_max: int | None) -> str:
-    """Return how often a promise held, under which faults, and with which reservations."""
-    return "; ".join((_times_and_faults(standing, faults_max), *standing.reservations))
+    """Return how often a promise held, under which faults, and with which exceptions and reservations."""
+    return "; ".join((_times_and_faults(standing, faults_max), *exceptions(standing), *standing.reservations))
+
+
+def exceptions(standing: Standing) -> list[str]:
+    """Return a phrase for each excuse that answers have needed, because they contradict the sentence."""
+    return [f"{count:,} excused by {excuse}" for excuse, count in standing.excused.most_common()]
 
 
 def _times_and_faults(standing: Standing, faults_max: int | None) -> str:

@@ -29,6 +29,8 @@ def short_lines(standings: Sequence[Standing]) -> list[Line]:
     for standing in promises.in_state(standings, PromiseState.HELD):
         if reservations := "; ".join(standing.reservations):
             lines.append((PromiseState.NOT_TESTED, f"tested in part: {standing.promise.sentence}: {reservations}"))
+        if exceptions := "; ".join(promises.exceptions(standing)):
+            lines.append((PromiseState.HELD, f"held in part: {standing.promise.sentence}: {exceptions}"))
     lines += _changes([standing for group in tried.values() for standing in group])
     if untried := [name.lower() for name in groups if name not in tried]:
         lines.append((PromiseState.NOT_TESTED, f"not run: {', '.join(untried)}"))
@@ -41,7 +43,7 @@ def _has_run(standing: Standing) -> bool:
 
 
 def _state_of(group: Sequence[Standing]) -> PromiseState:
-    for state in (PromiseState.BROKEN, PromiseState.HELD):
+    for state in (PromiseState.BROKEN, PromiseState.UNKNOWN, PromiseState.HELD):
         if promises.in_state(group, state):
             return state
     return PromiseState.NOT_TESTED

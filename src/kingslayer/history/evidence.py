@@ -28,3 +28,17 @@ class Evidence(msgspec.Struct, frozen=True, omit_defaults=True):
     from_s: float = 0.0
     to_s: float = 0.0
     faults: tuple[int, ...] = ()
+
+
+class Contradictions(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The answers that contradict the sentence of one promise, and belong to no anomaly.
+
+    Attributes:
+        excused: their number by excuse, which is a line of `without` or an allowance for a common design.
+        unexplained: the number of those without an excuse. Any of them makes the verdict unknown.
+        why: the first of these, and what to do about it.
+    """
+
+    excused: dict[str, int] = {}
+    unexplained: int = 0
+    why: str = ""

@@ -10,7 +10,7 @@ import msgspec
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.checks import Check, ExcusedCrash
 from kingslayer.history.checks import Status as Status
-from kingslayer.history.evidence import Evidence
+from kingslayer.history.evidence import Contradictions, Evidence
 from kingslayer.history.traffic import Message, Statistics
 
 
@@ -125,6 +125,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
         ttl_limit_s: the measured limit on the time to live, if that is the cause. No fault is a suspect then.
         premise: [What a weaker design may do at a fault](checks.md#what-a-withdrawal-covers) that would void the proof,
             and between which times.
+        contradicts: the promises whose sentences the answers on its key contradict.
     """
 
     checker: str
@@ -143,6 +144,7 @@ class Anomaly(msgspec.Struct, frozen=True, kw_only=True):
     circumstances: Circumstances | msgspec.UnsetType = msgspec.UNSET
     ttl_limit_s: float | msgspec.UnsetType = msgspec.UNSET
     premise: Premise | msgspec.UnsetType = msgspec.UNSET
+    contradicts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
@@ -292,6 +294,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         own_promises: the sentence of each promise that the user has added, by name.
         evidence: for a cluster: [the evidence](promises.md#evidence) by promise and fault family. `none` stands for the
             time before the first fault, and `all` has the total.
+        contradictions: by promise, the answers that [contradict its sentence](promises.md#held-means-its-sentence) and
+            belong to no anomaly.
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.
         statistics: the message counts and latencies of a Maelstrom test.
@@ -324,6 +328,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     own_promises: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     evidence: dict[str, dict[str, Evidence]] | msgspec.UnsetType = msgspec.UNSET
+    contradictions: dict[str, Contradictions] | msgspec.UnsetType = msgspec.UNSET
     withdrawn: dict[str, tuple[str, ...]] | msgspec.UnsetType = msgspec.UNSET
     files: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     statistics: Statistics | msgspec.UnsetType = msgspec.UNSET

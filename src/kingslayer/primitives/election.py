@@ -15,14 +15,14 @@ from kingslayer.promises.facts import (
 )
 from kingslayer.promises.holds import EXPIRES_SOON, FREED_AT_ONCE, HOLD_SPECIFICATION
 from kingslayer.promises.row import Promise
-from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy
+from kingslayer.promises.rule import ALWAYS, LIVENESS, BuiltInRule, JudgedBy, RuleScope
 
 ELECTION_EXCLUSION: Final = Promise(
     name="election.exclusion",
     sentence="One candidate leads at a time",
     situation="a campaign while another candidate leads",
     rules=(BuiltInRule("kingslayer.checkers.elections.checker:leaders_at_once", rank=4),),
-    evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
+    reading=Code("kingslayer.checkers.evidence.holds:exclusion"),
     broken_by=("two leaders at once",),
     rules_out=Freedom.ENDS_EARLY,
 )
@@ -31,14 +31,14 @@ ELECTION_LASTS: Final = Promise(
     sentence="A leader stays in office for as long as it renews",
     needs=("renew",),
     situation="a request of the rightful leader",
-    rules=(HOLD_SPECIFICATION,),
-    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
-    broken_by=("lost early",),
+    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, needs=ALWAYS, rank=1),),
+    reading=Code("kingslayer.checkers.evidence.holds:lasts"),
+    broken_by=("lost early", "denied"),
     rules_out=Freedom.ENDS_EARLY,
 )
 ELECTION_RELEASE: Final = Promise(
     name="election.release",
-    sentence="Another candidate can win after a resignation",
+    sentence="Another candidate can win after a resignation, within a second and three tries",
     needs=("resign",),
     testable_with=(FREED_AT_ONCE,),
     situation="a victory after a resignation, before the old leadership would have expired",
@@ -46,28 +46,31 @@ ELECTION_RELEASE: Final = Promise(
         HOLD_SPECIFICATION,
         BuiltInRule("kingslayer.checkers.elections.checker:after_resigning", needs=ALWAYS, rank=3),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_release"),
+    reading=Code("kingslayer.checkers.evidence.holds:release"),
     broken_by=("not freed", "led after it resigned"),
 )
 ELECTION_EXPIRY: Final = Promise(
     name="election.expiry",
-    sentence="Another candidate can win after the leader went silent",
+    sentence="A silent leader can be replaced within twice its time to live and about a minute",
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a victory after the leader went silent",
     rules=(HOLD_SPECIFICATION, LIVENESS),
-    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
+    reading=Code("kingslayer.checkers.evidence.holds:expiry"),
     broken_by=("late expiry",),
     rules_out=Freedom.ENDS_LATE,
 )
 ELECTION_STAYS_ENDED: Final = Promise(
     name="election.stays_ended",
-    sentence="A former leader is told that it does not lead any more",
+    sentence="A former leader cannot renew its leadership",
     needs=("renew", TTL),
     testable_with=(EXPIRES_SOON,),
     situation="a renewal of a leadership that has ended",
-    rules=(HOLD_SPECIFICATION,),
-    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
+    rules=(
+        BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, needs=ALWAYS, rank=2),
+        BuiltInRule("kingslayer.checkers.elections.checker:replaced_leaders", needs=ALWAYS),
+    ),
+    reading=Code("kingslayer.checkers.evidence.holds:stays_ended"),
     broken_by=("revived",),
 )
 ELECTION_TERMS: Final = Promise(
@@ -76,7 +79,7 @@ ELECTION_TERMS: Final = Promise(
     needs=("terms",),
     situation="two leaders of one election, one after the other",
     rules=(BuiltInRule("kingslayer.checkers.elections.checker:wrong_terms", rank=1),),
-    evidence=Code("kingslayer.checkers.evidence.holds:successive_tokens"),
+    reading=Code("kingslayer.checkers.evidence.holds:tokens"),
     broken_by=("two leaders in one term", "term went back"),
 )
 ELECTION_OBSERVERS: Final = Promise(
@@ -86,9 +89,9 @@ ELECTION_OBSERVERS: Final = Promise(
     situation="an observer asks while a candidate leads",
     rules=(
         BuiltInRule("kingslayer.checkers.elections.checker:without_campaign", needs=ALWAYS, rank=2),
-        BuiltInRule("kingslayer.checkers.elections.checker:unseen_leaders", needs=ALWAYS, rank=5),
+        BuiltInRule("kingslayer.checkers.elections.checker:unseen_leaders", needs=ALWAYS, rank=5, names_promise=True),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:observations"),
+    reading=Code("kingslayer.checkers.evidence.holds:observers"),
     broken_by=("never a candidate", "lost early"),
 )
 ELECTION_WAITER: Final = Promise(
@@ -96,7 +99,7 @@ ELECTION_WAITER: Final = Promise(
     sentence="A waiting candidate wins when nobody leads",
     situation="a victory of a candidate that began to wait while another one led",
     rules=(JudgedBy("kingslayer.checkers.locks.answers:HoldAnswers"),),
-    evidence=Code("kingslayer.checkers.evidence.holds:woken_waiters"),
+    reading=Code("kingslayer.checkers.evidence.holds:waiter"),
     broken_by=("waiter not woken",),
     is_discovered=True,
 )
@@ -112,7 +115,7 @@ ELECTION: Final = BuiltIn(
     },
     protocol=Election,
     specification=HOLD_SPECIFICATION,
-    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         ELECTION_EXCLUSION,
         ELECTION_LASTS,

@@ -22,7 +22,7 @@ LEASE_LASTS: Final = Promise(
         BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, rank=1),
         BuiltInRule("kingslayer.checkers.leases.leased_keys:invented_values", scope=RuleScope.LEASE, rank=4),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
+    reading=Code("kingslayer.checkers.evidence.holds:lasts"),
     broken_by=("lost early", "denied", "value never attached"),
     rules_out=Freedom.ENDS_EARLY,
 )
@@ -31,7 +31,7 @@ LEASE_STAYS_ENDED: Final = Promise(
     sentence="A lease that has ended stays ended",
     situation="a request about a lease that was revoked",
     rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, rank=2),),
-    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
+    reading=Code("kingslayer.checkers.evidence.holds:stays_ended"),
     broken_by=("revived",),
     is_discovered=True,
 )
@@ -42,7 +42,7 @@ LEASE_FINAL_EXPIRY: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="a request long after the expiry",
     rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:late_expiry", scope=RuleScope.LEASE, rank=3),),
-    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
+    reading=Code("kingslayer.checkers.evidence.holds:final_expiry"),
     broken_by=("late expiry",),
     rules_out=Freedom.ENDS_LATE,
 )
@@ -58,7 +58,7 @@ LEASES: Final = BuiltIn(
     },
     protocol=Leases,
     specification=HOLD_SPECIFICATION,
-    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads={"lease": Code("kingslayer.workloads.holds.lease:LeaseWorkload")},
     client=ClientCode(

@@ -29,7 +29,7 @@ LOCK_EXCLUSION: Final = Promise(
         BuiltInRule("kingslayer.checkers.leases.lock_leases:expired_grants", scope=RuleScope.LEASES_OF_KEY),
         BuiltInRule("kingslayer.checkers.leases.lock_leases:early_grants", scope=RuleScope.LEASES_OF_KEY),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:rivals_kept_out"),
+    reading=Code("kingslayer.checkers.evidence.holds:exclusion"),
     broken_by=("double grant", "early grant"),
     rules_out=Freedom.ENDS_EARLY,
 )
@@ -38,27 +38,27 @@ LOCK_LASTS: Final = Promise(
     sentence="A holder keeps its lock for as long as it was promised",
     situation="a request of the rightful holder",
     rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:early_end", scope=RuleScope.LEASE, rank=1),),
-    evidence=Code("kingslayer.checkers.evidence.holds:confirmations"),
+    reading=Code("kingslayer.checkers.evidence.holds:lasts"),
     broken_by=("lost early", "denied"),
     rules_out=Freedom.ENDS_EARLY,
 )
 LOCK_RELEASE: Final = Promise(
     name="lock.release",
-    sentence="A released lock can be taken",
+    sentence="A released lock can be taken within a second and three tries",
     testable_with=(FREED_AT_ONCE,),
     situation="a grant after a release, before the released lock would have expired",
     rules=(HOLD_SPECIFICATION,),
-    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_release"),
+    reading=Code("kingslayer.checkers.evidence.holds:release"),
     broken_by=("not freed",),
 )
 LOCK_EXPIRY: Final = Promise(
     name="lock.expiry",
-    sentence="An abandoned lock can be taken eventually",
+    sentence="An abandoned lock can be taken within twice its time to live and about a minute",
     needs=(TTL,),
     testable_with=(EXPIRES_SOON,),
     situation="a grant after the holder went silent",
     rules=(HOLD_SPECIFICATION, LIVENESS),
-    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_expiry"),
+    reading=Code("kingslayer.checkers.evidence.holds:expiry"),
     rules_out=Freedom.ENDS_LATE,
 )
 LOCK_DISCONNECT: Final = Promise(
@@ -68,16 +68,19 @@ LOCK_DISCONNECT: Final = Promise(
     testable_with=(Condition("try_acquire", "describe try_acquire"),),
     situation="a grant after the holder closed its connection",
     rules=(LIVENESS,),
-    evidence=Code("kingslayer.checkers.evidence.holds:grants_after_disconnect"),
+    reading=Code("kingslayer.checkers.evidence.holds:disconnect"),
 )
 LOCK_STAYS_ENDED: Final = Promise(
     name="lock.stays_ended",
-    sentence="A former holder is told that its lock has ended",
+    sentence="A former holder cannot renew or confirm its lock",
     needs=(QUESTION, TTL),
     testable_with=(EXPIRES_SOON,),
     situation="an extension or a check of a lock that has ended",
-    rules=(BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, needs=ALWAYS, rank=2),),
-    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_end"),
+    rules=(
+        BuiltInRule("kingslayer.checkers.leases.lifetimes:revival", scope=RuleScope.LEASE, needs=ALWAYS, rank=2),
+        BuiltInRule("kingslayer.checkers.leases.holds:replaced_holders", scope=RuleScope.LEASES_OF_KEY, needs=ALWAYS),
+    ),
+    reading=Code("kingslayer.checkers.evidence.holds:stays_ended"),
     broken_by=("revived",),
 )
 LOCK_FINAL_EXPIRY: Final = Promise(
@@ -91,7 +94,7 @@ LOCK_FINAL_EXPIRY: Final = Promise(
             "kingslayer.checkers.leases.lifetimes:late_expiry", scope=RuleScope.LEASE, needs=("final_expiry",), rank=3
         ),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:denials_after_expiry"),
+    reading=Code("kingslayer.checkers.evidence.holds:final_expiry"),
     broken_by=("late expiry",),
     rules_out=Freedom.ENDS_LATE,
 )
@@ -103,7 +106,7 @@ LOCK_TOKENS: Final = Promise(
         BuiltInRule("kingslayer.checkers.locks.checker:wrong_tokens"),
         BuiltInRule("kingslayer.checkers.locks.checker:stale_writes"),
     ),
-    evidence=Code("kingslayer.checkers.evidence.holds:successive_tokens"),
+    reading=Code("kingslayer.checkers.evidence.holds:tokens"),
     broken_by=("broken fencing",),
     is_discovered=True,
 )
@@ -112,7 +115,7 @@ LOCK_WAITER: Final = Promise(
     sentence="A waiter gets a free lock",
     situation="a grant to a client that began to wait while another one held the lock",
     rules=(JudgedBy("kingslayer.checkers.locks.answers:HoldAnswers"),),
-    evidence=Code("kingslayer.checkers.evidence.holds:woken_waiters"),
+    reading=Code("kingslayer.checkers.evidence.holds:waiter"),
     broken_by=("waiter not woken",),
     is_discovered=True,
 )
@@ -129,7 +132,7 @@ LOCK: Final = BuiltIn(
     },
     protocol=Lock,
     specification=HOLD_SPECIFICATION,
-    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         LOCK_EXCLUSION,
         LOCK_LASTS,

@@ -17,7 +17,7 @@ LOG_OFFSETS: Final = Promise(
     sentence="A log keeps each acknowledged message at its offset",
     situation="a poll after a send",
     rules=(JudgedBy("kingslayer.checkers.objects.kafka:Kafka"),),
-    evidence=Code("kingslayer.checkers.evidence.data:of_log"),
+    reading=Code("kingslayer.checkers.evidence.data:of_log"),
     count="polled_messages",
     broken_by=("offset given twice", "offsets went back", "message skipped", *OF_COLLECTIONS),
 )

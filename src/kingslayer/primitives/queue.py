@@ -21,7 +21,7 @@ QUEUE_DELIVERY: Final = Promise(
     sentence="A queue delivers every acknowledged message, and no other",
     situation="a dequeue after an enqueue",
     rules=(JudgedBy("kingslayer.checkers.objects.total_queue:TotalQueue"),),
-    evidence=Code("kingslayer.checkers.evidence.data:of_queue"),
+    reading=Code("kingslayer.checkers.evidence.data:of_queue"),
     count=READS,
     broken_by=("lost element", "never enqueued"),
 )

@@ -19,7 +19,7 @@ LINEARIZABLE: Final = Promise(
     workloads=("register", "set", "append", "membership"),
     situation="a read after a write of its key",
     rules=(JudgedBy("kingslayer.checkers.linearizability.checker:Linearizable"),),
-    evidence=Code("kingslayer.checkers.evidence.data:of_reads"),
+    reading=Code("kingslayer.checkers.evidence.data:of_reads"),
     broken_by=(*OF_REGISTERS, *OF_COLLECTIONS),
 )
 

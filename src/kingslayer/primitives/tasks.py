@@ -32,10 +32,10 @@ _DECLARED_BACK_OFF: Final = Condition(
 
 DELIVERY: Final = Promise(
     name="tasks.delivery",
-    sentence="Every acknowledged task is handed out",
+    sentence="Every acknowledged task is handed out, within 10 s if workers are idle",
     situation="the first claim of an acknowledged task",
     rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
-    evidence=Code("kingslayer.checkers.evidence.tasks:deliveries"),
+    reading=Code("kingslayer.checkers.evidence.tasks:delivery"),
     broken_by=("lost task",),
 )
 REDELIVERY: Final = Promise(
@@ -45,7 +45,7 @@ REDELIVERY: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="a claim after the timeout of an abandoned one",
     rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
-    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_timeout"),
+    reading=Code("kingslayer.checkers.evidence.tasks:redelivery"),
     rules_out=Freedom.ENDS_LATE,
 )
 DISCONNECT: Final = Promise(
@@ -54,7 +54,7 @@ DISCONNECT: Final = Promise(
     needs=(CONNECTION, AT_LEAST_ONCE),
     situation="a claim after the worker closed its connection",
     rules=(_REDELIVERY_CHECKER,),
-    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_disconnect"),
+    reading=Code("kingslayer.checkers.evidence.tasks:disconnect"),
 )
 RETRY: Final = Promise(
     name="tasks.retry",
@@ -63,7 +63,7 @@ RETRY: Final = Promise(
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a claim after a failure",
     rules=(_REDELIVERY_CHECKER, _SPECIFICATION),
-    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_failure"),
+    reading=Code("kingslayer.checkers.evidence.tasks:retry"),
 )
 EXCLUSION: Final = Promise(
     name="tasks.exclusion",
@@ -71,7 +71,7 @@ EXCLUSION: Final = Promise(
     needs=("exclusion",),
     situation="a claim while another worker has a task",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:overlapping_claims", rank=14),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:rivals_kept_out"),
+    reading=Code("kingslayer.checkers.evidence.tasks:exclusion"),
     broken_by=("double claim",),
     rules_out=Freedom.ENDS_EARLY,
 )
@@ -81,7 +81,7 @@ LASTS: Final = Promise(
     needs=("exclusion",),
     situation="a report of the rightful worker",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:lost_early", rank=15),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:timely_reports"),
+    reading=Code("kingslayer.checkers.evidence.tasks:lasts"),
     broken_by=("lost early",),
     rules_out=Freedom.ENDS_EARLY,
 )
@@ -91,7 +91,7 @@ FINAL_COMPLETION: Final = Promise(
     needs=("final_completion",),
     situation="claims after a completion",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:claims_after_completion", needs=ALWAYS, rank=13),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:stays_completed"),
+    reading=Code("kingslayer.checkers.evidence.tasks:final_completion"),
     broken_by=("claimed after its completion", "completion lost"),
 )
 NO_PHANTOMS: Final = Promise(
@@ -102,21 +102,21 @@ NO_PHANTOMS: Final = Promise(
         BuiltInRule("kingslayer.checkers.tasks.rules:submitted_first", rank=8),
         BuiltInRule("kingslayer.checkers.tasks.rules:submitted_once", rank=11),
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:first_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:no_phantoms"),
     broken_by=("phantom task", "submitted twice"),
 )
 SINGLE_DELIVERY: Final = Promise(
     name="tasks.single_delivery",
-    sentence="No task is handed out twice",
+    sentence="No task goes to a second worker, unless the first one has failed it",
     needs=(AT_MOST_ONCE,),
     situation="claims after a task was handed out",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:ran_twice", rank=16),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:stays_delivered"),
+    reading=Code("kingslayer.checkers.evidence.tasks:single_delivery"),
     broken_by=("job ran twice",),
 )
 OWNER_CHECK: Final = Promise(
     name="tasks.owner_check",
-    sentence="A worker is refused once another one has its task",
+    sentence="A former worker's first report is refused while another worker has the task",
     needs=("owner_check",),
     situation="a report after the next claim of the task",
     rules=(
@@ -128,7 +128,7 @@ OWNER_CHECK: Final = Promise(
         ),
         _AS_OVERLAP,
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:denials_of_former_workers"),
+    reading=Code("kingslayer.checkers.evidence.tasks:owner_check"),
     broken_by=("stale completion accepted", "stale claim accepted", "completed twice"),
     is_discovered=True,
 )
@@ -139,7 +139,7 @@ FENCED_REPORTS: Final = Promise(
     is_often_waived=True,
     situation="a report after the next claim of the task",
     rules=(_SPECIFICATION, _AS_OVERLAP),
-    evidence=Code("kingslayer.checkers.evidence.tasks:reports_of_former_workers"),
+    reading=Code("kingslayer.checkers.evidence.tasks:fenced_reports"),
     is_discovered=True,
 )
 NAMED_GRANTS: Final = Promise(
@@ -149,7 +149,7 @@ NAMED_GRANTS: Final = Promise(
     is_often_waived=True,
     situation="a worker gets a task twice, and reports on the first claim",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:former_accepted", needs=ALWAYS, rank=12),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:reports_on_former_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:named_grants"),
     is_discovered=True,
 )
 SINGLE_END: Final = Promise(
@@ -166,7 +166,7 @@ SINGLE_END: Final = Promise(
         ),
         _SPECIFICATION,
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:reports_after_end"),
+    reading=Code("kingslayer.checkers.evidence.tasks:single_end"),
     broken_by=("claim ended twice",),
 )
 UNIQUE_IDS: Final = Promise(
@@ -175,7 +175,7 @@ UNIQUE_IDS: Final = Promise(
     needs=("unique_ids",),
     situation="a second submit while a worker has the task",
     rules=(_AS_OVERLAP,),
-    evidence=Code("kingslayer.checkers.evidence.tasks:repeated_submits"),
+    reading=Code("kingslayer.checkers.evidence.tasks:unique_ids"),
 )
 LASTING_IDS: Final = Promise(
     name="tasks.lasting_ids",
@@ -183,7 +183,7 @@ LASTING_IDS: Final = Promise(
     needs=("lasting_ids",),
     situation="a second submit after the completion",
     rules=(JudgedBy("kingslayer.checkers.tasks.hold_rules:claims_after_completion"),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:submits_after_completion"),
+    reading=Code("kingslayer.checkers.evidence.tasks:lasting_ids"),
 )
 REUSABLE_IDS: Final = Promise(
     name="tasks.reusable_ids",
@@ -191,7 +191,7 @@ REUSABLE_IDS: Final = Promise(
     needs=("reusable_ids",),
     situation="an id is submitted again, while its former worker still reports",
     rules=(_REDELIVERY_CHECKER, _AS_OVERLAP),
-    evidence=Code("kingslayer.checkers.evidence.tasks:claims_of_reused_ids"),
+    reading=Code("kingslayer.checkers.evidence.tasks:reusable_ids"),
 )
 EPOCHS: Final = Promise(
     name="tasks.epochs",
@@ -201,14 +201,15 @@ EPOCHS: Final = Promise(
     rules=(
         BuiltInRule("kingslayer.checkers.tasks.rules:epochs_differ", rank=1, names_promise=True),
         BuiltInRule("kingslayer.checkers.tasks.rules:epochs_grow", rank=2, names_promise=True),
+        BuiltInRule("kingslayer.checkers.tasks.rules:epochs_of_overlapping_claims", rank=2, names_promise=True),
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:successive_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:epochs"),
     broken_by=("epoch went back",),
     is_discovered=True,
 )
 STATUS: Final = Promise(
     name="tasks.status",
-    sentence="A status agrees with what the workers were told",
+    sentence="A status never contradicts a valid claim or a completion",
     needs=("status",),
     situation="a status of a task that was claimed",
     rules=(
@@ -219,7 +220,7 @@ STATUS: Final = Promise(
             rank=19,
         ),
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:statuses"),
+    reading=Code("kingslayer.checkers.evidence.tasks:status"),
     broken_by=("stale status", "wrong result", "completion lost"),
 )
 RESULTS: Final = Promise(
@@ -236,7 +237,7 @@ RESULTS: Final = Promise(
         ),
         JudgedBy("kingslayer.checkers.tasks.hold_rules:wrong_statuses"),
     ),
-    evidence=Code("kingslayer.checkers.evidence.tasks:statuses_after_completion"),
+    reading=Code("kingslayer.checkers.evidence.tasks:results"),
 )
 LASTING_STATUS: Final = Promise(
     name="tasks.lasting_status",
@@ -244,7 +245,7 @@ LASTING_STATUS: Final = Promise(
     needs=("lasting_status",),
     situation="a status of a completed task",
     rules=(BuiltInRule("kingslayer.checkers.tasks.rules:status_is_true", rank=6, names_promise=True),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:statuses_after_completion"),
+    reading=Code("kingslayer.checkers.evidence.tasks:lasting_status"),
 )
 RETRY_LIMIT: Final = Promise(
     name="tasks.retry_limit",
@@ -253,7 +254,7 @@ RETRY_LIMIT: Final = Promise(
     testable_with=(_DECLARED_BACK_OFF,),
     situation="a task fails until it has no retry left",
     rules=(BuiltInRule("kingslayer.checkers.tasks.hold_rules:too_many_retries", needs=("retries",), rank=17),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:stays_dead"),
+    reading=Code("kingslayer.checkers.evidence.tasks:retry_limit"),
     broken_by=("too many retries",),
 )
 EXACT_RETRIES: Final = Promise(
@@ -263,7 +264,7 @@ EXACT_RETRIES: Final = Promise(
     testable_with=(EXPIRES_SOON,),
     situation="workers abandon a task until it has no retry left",
     rules=(BuiltInRule("kingslayer.checkers.tasks.rules:retries_are_counted", rank=5, names_promise=True),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:stays_dead"),
+    reading=Code("kingslayer.checkers.evidence.tasks:exact_retries"),
     broken_by=("too many retries",),
 )
 PRIORITIES: Final = Promise(
@@ -272,7 +273,7 @@ PRIORITIES: Final = Promise(
     needs=("priorities",),
     situation="a claim while tasks of different priorities wait",
     rules=(_CHOICE,),
-    evidence=Code("kingslayer.checkers.evidence.tasks:overtaking_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:priorities"),
     broken_by=("priority inversion",),
 )
 SUITABLE_WORKERS: Final = Promise(
@@ -281,7 +282,7 @@ SUITABLE_WORKERS: Final = Promise(
     needs=(CONSTRAINTS,),
     situation="a claim of a task that not every worker may have",
     rules=(BuiltInRule("kingslayer.checkers.tasks.rules:constraints_are_kept", needs=ALWAYS, rank=9),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:constrained_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:suitable_workers"),
     broken_by=("constraint broken",),
 )
 DEADLINES: Final = Promise(
@@ -290,7 +291,7 @@ DEADLINES: Final = Promise(
     needs=("deadlines",),
     situation="an unfinished task passes its deadline",
     rules=(BuiltInRule("kingslayer.checkers.tasks.rules:deadline_is_kept", needs=ALWAYS, rank=10),),
-    evidence=Code("kingslayer.checkers.evidence.tasks:claims_after_deadline"),
+    reading=Code("kingslayer.checkers.evidence.tasks:deadlines"),
     broken_by=("claimed after its deadline",),
 )
 EXHAUSTIVE_CLAIMS: Final = Promise(
@@ -299,7 +300,7 @@ EXHAUSTIVE_CLAIMS: Final = Promise(
     needs=("exhaustive_claims",),
     situation="a claim while a task waits",
     rules=(_CHOICE,),
-    evidence=Code("kingslayer.checkers.evidence.tasks:first_claims"),
+    reading=Code("kingslayer.checkers.evidence.tasks:first_claims"),
     broken_by=("task withheld",),
 )
 
@@ -318,7 +319,7 @@ TASKS: Final = BuiltIn(
     protocol=Tasks,
     optional_protocol=Heartbeats,
     specification=_SPECIFICATION,
-    reading=Code("kingslayer.checkers.locks.evidence:read_tasks"),
+    reader=Code("kingslayer.checkers.locks.evidence:read_tasks"),
     promises=(
         DELIVERY,
         REDELIVERY,

@@ -30,12 +30,13 @@ class Promise:
         sentence: the promise, as a user would say it.
         workloads: the workloads that test it. By default those of its primitive; without a primitive, all.
         rules: what finds its violations.
-        evidence: a function that gets its primitive's reading of a run and this promise, and yields the pieces.
+        reading: a function that gets what its primitive's reader made of a run. It yields each answer that agrees with
+            the sentence, or that contradicts it.
         needs: the facts about a service without which it does not make the promise; see facts.py.
         testable_with: what a test needs besides.
         situation: the situation in which a wrong server answers differently.
-        count: the name under which a passed check counts that situation. Without it, `evidence` is counted for
-            each fault.
+        count: the name under which a passed check counts that situation. Without it, the agreeing answers are
+            counted for each fault.
         also_counted: other names of such counts.
         checks: the checks that judge it, unless the workload's own do. All their anomalies break it.
         fault: the only fault family that tests it.
@@ -52,7 +53,7 @@ class Promise:
     sentence: str
     workloads: tuple[str, ...] = ()
     rules: tuple[BuiltInRule | JudgedBy | Rule, ...] = ()
-    evidence: Code | None = None
+    reading: Code | None = None
     needs: tuple[str, ...] = ()
     testable_with: tuple[Condition, ...] = ()
     situation: str
@@ -124,7 +125,6 @@ def own_row(name: str, sentence: str, *rules: Rule) -> Promise:
         sentence=sentence,
         workloads=(workload,),
         rules=rules,
-        evidence=Code("kingslayer.checkers.evidence.pieces:of_own_promise"),
         situation=situation,
         broken_by=(f"{name} broken",),
         is_own=True,

@@ -1,4 +1,4 @@
-"""Works out how each promise stands after some runs: held, broken, not tested, or withdrawn."""
+"""Works out how each promise stands after some runs: held, broken, unknown, not tested, or withdrawn."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from msgspec import UNSET
 from kingslayer.history.causes import Cause
 from kingslayer.history.checks import CheckResult
 from kingslayer.history.effects import OF_LOAD
-from kingslayer.history.evidence import ALL, NO_FAULT, Evidence
+from kingslayer.history.evidence import ALL, NO_FAULT, Contradictions, Evidence
 from kingslayer.history.kinds import about
 from kingslayer.history.verdict import Anomaly, Summary
 from kingslayer.migrations.old_counts import COUNTS
@@ -37,12 +37,14 @@ class PromiseState(StrEnum):
 
     BROKEN = "broken"
     """A run found an [anomaly](../anomalies/README.md) that breaks it. On the page, the label opens the proof."""
+    UNKNOWN = "unknown"
+    """An answer [contradicts its sentence](#held-means-its-sentence), and is neither an anomaly nor excused."""
     NOT_TESTED = "not tested"
     """No run had its situation. The line names the change that would test it."""
     WITHDRAWN = "withdrawn"
     """Your description [withdraws](#withdraw-a-promise) it."""
     HELD = "held"
-    """This many answers were [evidence](#evidence) for it, and no run broke it."""
+    """This many answers were [evidence](#evidence) for it. None contradicted it, except those that the row counts."""
 
 
 class PromiseRun(NamedTuple):
@@ -155,7 +157,24 @@ class Standing:
             return PromiseState.BROKEN
         if self.is_withdrawn:
             return PromiseState.WITHDRAWN
+        if self.why_unknown:
+            return PromiseState.UNKNOWN
         return PromiseState.HELD if self.times else PromiseState.NOT_TESTED
+
+    @property
+    def why_unknown(self) -> str:
+        """The first answer that contradicts the sentence without an explanation; empty if there is none."""
+        return next((found.why for found in self._contradictions if found.unexplained), "")
+
+    @property
+    def excused(self) -> Counter[str]:
+        """How many answers contradict the sentence, by their excuse."""
+        return sum((Counter(found.excused) for found in self._contradictions), Counter[str]())
+
+    @property
+    def _contradictions(self) -> list[Contradictions]:
+        of_runs = ((run.summary.contradictions or {}).get(self.promise.name) for run in self.tried)
+        return [found for found in of_runs if found]
 
     @property
     def reservations(self) -> list[str]:
@@ -332,6 +351,12 @@ def _breaches(runs: Sequence[PromiseRun]) -> Iterator[tuple[Promise, Breach]]:
     for run in runs:
         for anomaly in run.summary.anomalies:
             yield promise_broken_by(anomaly, run), Breach(run, anomaly)
+
+    rows = {row.name: row for row in promise_table()}
+    for run in runs:
+        for anomaly in run.summary.anomalies:
+            others = (rows[name] for name in anomaly.contradicts or () if name in rows)
+            yield from ((row, Breach(run, anomaly)) for row in others if row is not promise_broken_by(anomaly, run))
 
     # A node that keeps crashing after the faults does not serve again, even if it was ready for a moment.
     for run in runs:

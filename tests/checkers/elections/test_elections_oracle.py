@@ -125,6 +125,14 @@ def oracle(done: list[Done]) -> set[str]:
     for look, (won, begin, end) in itertools.product(looks, reigns):
         if begin < look.begin and look.end < end and (look.id, look.term) != (won.id, won.term):
             kinds.add("lost early")
+    for (won, _, end), (later, _, _) in itertools.permutations(reigns, 2):
+        if won.end < later.end and end <= later.end and later.term < won.term:  # each answer arrives while it is valid
+            kinds.add("term went back")
+    for denial in (each for each in ok if each.held is False):
+        grants = [each for each in ok if each.process == denial.process and each.end <= denial.begin and each.id]
+        last = max((each for each in grants if each.f != "leader"), key=lambda each: each.begin)
+        if denial.end < last.begin + HELD_NS:
+            kinds.add("lost early")
     return kinds
 
 

@@ -8,9 +8,11 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 
 from kingslayer import Features, workloads
+from kingslayer.checkers.evidence.accounts import Accounts
 from kingslayer.harness.annotators.evidence import evidence_of
 from kingslayer.history.evidence import ALL, NO_FAULT
 from kingslayer.history.history import History
+from kingslayer.history.verdict import Verdict
 from kingslayer.primitives import tasks
 from kingslayer.primitives.lock import (
     LOCK_EXCLUSION,
@@ -32,7 +34,8 @@ KILL = fault("kill", 2, 4)
 def evidence(workload, events, **features):
     checkers = workloads.make(workload, {}, Features(**features)).checkers()
     rows = (*promise_table(), LOCK_WAITER)
-    return evidence_of(events, checkers, [row.name for row in rows if row.is_tested_by(workload)])
+    promised = [row.name for row in rows if row.is_tested_by(workload)]
+    return evidence_of(events, checkers, promised, Accounts(events, Verdict(status="valid")))
 
 
 def counts(promise, *done, workload="", **features):
@@ -145,17 +148,19 @@ def report(f, at):
             [claim(1), report("complete", 1.5), nothing(12)],
             [claim(1), report("complete", 1.5), nothing(5)],
         ),
-        (
-            tasks.OWNER_CHECK,
-            [claim(0.5), claim(1, "w2"), report("complete", 5)._replace(kind="fail")],
-            [claim(0.5), claim(1, "w2"), report("complete", 5)],
-        ),
     ],
     ids=lambda value: getattr(value, "name", ""),
 )
 def test_an_answer_about_a_task_counts_under_a_fault_and_its_twin_does_not(promise, done, twin):
     assert counts(promise, submit(0), *done, KILL, workload="task-claim", ttl_s=10)["kill"] == 1
     assert "kill" not in counts(promise, submit(0), *twin, KILL, workload="task-claim", ttl_s=10)
+
+
+@pytest.mark.parametrize(("outcome", "ttl_s", "count"), [("fail", 0.3, 1), ("ok", 0.3, 0), ("fail", 10, 0)])
+def test_only_the_refusal_of_a_former_worker_shows_an_owner_check(outcome, ttl_s, count):
+    """A worker whose claim was still valid when another one got its task is no former worker."""
+    done = submit(0), claim(0.5), claim(1, "w2"), report("complete", 5)._replace(kind=outcome), KILL
+    assert counts(tasks.OWNER_CHECK, *done, ttl_s=ttl_s).get("kill", 0) == count
 
 
 @pytest.mark.parametrize(("at", "redelivery_s", "count"), [(5, 1, 1), (12, 1, 0), (12, 10, 1), (5, None, 0)])

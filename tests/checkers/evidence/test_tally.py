@@ -2,7 +2,7 @@
 
 import pytest
 
-from kingslayer.checkers.evidence.pieces import EvidencePiece, in_columns
+from kingslayer.checkers.evidence.pieces import Agrees, in_columns
 from kingslayer.checkers.evidence.tally import tally
 from kingslayer.contract.freedoms import under_contract
 from kingslayer.history.evidence import ALL, NO_FAULT
@@ -21,8 +21,8 @@ def cells(promise, spans_s, *faults, without=()):
     operations = [*events.operations()]
     found = []
     for state, answer in zip(operations[::2], operations[1::2], strict=True):
-        piece = EvidencePiece(None if promise.fault else promise, state, answer, is_read_back=True)
-        found += in_columns(events, [piece])
+        piece = Agrees(state, answer, is_read_back=True, is_of_sentence=not promise.fault)
+        found += in_columns(events, promise, [piece])
     return {column: count for (row, column), count in tally(events, found).items() if row == promise}
 
 

@@ -108,7 +108,15 @@ def test_tokens_must_grow_in_real_time(wording) -> None:
     verdict = check(Locks().grant(1, 1, 1.1, 7).grant(2, 9, 9.1, 6))
     assert [anomaly.kind for anomaly in verdict.anomalies] == ["broken fencing"]
     wording(verdict.anomalies[0].summary, "process 2", "l", "9.00", "token 6", "process 1", "token 7", "1.10")
-    assert kinds(Locks().grant(1, 1, 9.05, 7).grant(2, 9, 9.1, 6)) == []
+
+
+def test_a_waiter_must_not_get_a_smaller_token_than_the_holder_before_it(wording) -> None:
+    """Its request overlaps the other one. Only an answer that arrives too late to be valid leaves the order open."""
+    first = Locks().grant(1, 1, 1.1, 7).ask(1, "release", 1.2, 1.3)
+    verdict = check(first.grant(2, 0.9, 1.4, 6))
+    assert [anomaly.kind for anomaly in verdict.anomalies] == ["broken fencing"]
+    wording(verdict.anomalies[0].summary, "process 2", "token 6", "process 1", "token 7")
+    assert kinds(Locks().grant(1, 5, 5.1, 7).grant(2, 1, 9.1, 6)) == []
 
 
 def stale_write(fenced: bool | None, token: int | None = 1) -> Locks:

@@ -11,7 +11,6 @@ import pytest
 
 from kingslayer.checkers import checker_for
 from kingslayer.checkers.tasks.checker import Claims
-from kingslayer.checkers.tasks.operations import TaskHistory
 from kingslayer.clusters.systems.memory.bugs.tasks import TASK_BUGS
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
@@ -148,11 +147,7 @@ def test_the_model_of_a_task_is_of_the_same_opinion(tmp_path: Path, bug: str) ->
         simple = {task: one for task, one in simple_tasks(history).items() if task and task.startswith("t")}
         assert len(simple) >= 20
         refused = {task for task, one in simple.items() if checker_for("task").check(one).status == "invalid"}
-        found = {
-            finding.key
-            for finding in Claims().findings(history, TaskHistory(history), 1)
-            if finding.kind not in statuses
-        }
+        found = {finding.key for finding in Claims().findings(history, 1) if finding.kind not in statuses}
         assert refused == found & set(simple)
         refused_at_all += len(refused)
     assert bool(refused_at_all) == bool(bug)
