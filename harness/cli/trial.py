@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import textwrap
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -16,9 +17,11 @@ from kingslayer.text.terminal import say
 
 if TYPE_CHECKING:
     from kingslayer.harness.cluster.trial.calls import TrialCalls
-    from kingslayer.promises.row import Promise
+    from kingslayer.harness.cluster.trial.origins import Origin
 
 _COLUMNS = 100
+_TESTED: Final = "promises that the suite tests (`kingslayer docs promises` says how to withdraw one)"
+_UNTESTED: Final = "promises that it does not test"
 _INDENT = 9
 
 
@@ -86,16 +89,25 @@ def describe(calls: TrialCalls) -> Sequence[str]:
     return [*lines, *(line for text in calls.skipped for line in _wrapped("-", text))]
 
 
-def _promise_lines(promised: Mapping[Promise, str]) -> list[str]:
-    lines = ["promises that the suite tests (`kingslayer docs promises` says how to withdraw one)"]
-    for promise, obstacle in promised.items():
-        if obstacle:
-            lines += _wrapped("-", f"{promise.sentence}. Not tested: {obstacle}")
+def _promise_lines(promised: Mapping[Origin, str]) -> list[str]:
+    """Return the promises that the suite tests, and then the others, each group below its reason."""
+    tested: dict[str, list[str]] = defaultdict(list)
+    untested: dict[str, list[str]] = defaultdict(list)
+    for (promise, is_made, why), obstacle in promised.items():
+        if not is_made:
+            untested[why] += _wrapped("-", promise.sentence)
+        elif obstacle:
+            tested[why] += _wrapped("-", f"{promise.sentence}. Not tested: {obstacle}")
         elif promise.is_discovered:
-            lines += _wrapped("", f"{promise.sentence} (if a run shows that it applies)")
+            tested[why] += _wrapped("", f"{promise.sentence} (if a run shows that it applies)")
         else:
-            lines += _wrapped("", promise.sentence)
-    return [*lines, ""]
+            tested[why] += _wrapped("", promise.sentence)
+
+    lines = []
+    for heading, groups in ((_TESTED, tested), (_UNTESTED, untested)):
+        if groups:
+            lines += [heading, *(line for why, group in groups.items() for line in (f"  {why}:", *group)), ""]
+    return lines
 
 
 def _wrapped(status: str, text: str) -> list[str]:

@@ -16,7 +16,12 @@ from kingslayer.api.protocols import Node
 from kingslayer.api.stated_work import StatedWork
 from kingslayer.api.system_info import SystemInfo
 from kingslayer.clusters.systems.described import templates
-from kingslayer.clusters.systems.described.features import leaves_expiry_open, take_features, with_lazy_expiry
+from kingslayer.clusters.systems.described.features import (
+    leaves_expiry_open,
+    stated_features,
+    take_features,
+    with_lazy_expiry,
+)
 from kingslayer.clusters.systems.described.keys import (
     ClientTable,
     DescriptionFile,
@@ -68,6 +73,7 @@ class Description:
         own: the primitives that `extends` adds, with their requests.
         used_placeholders: the names of the placeholders that occur anywhere in the file.
         leaves_expiry_open: its lock neither promises nor withdraws `final_expiry`, which then counts as withdrawn.
+        stated: by facet, the keys of `Features` as the user wrote them.
         record: the raw step that prints the store's record, from [lease]; or None.
     """
 
@@ -93,6 +99,7 @@ class Description:
     used_placeholders: frozenset[str] = frozenset()
     leaves_expiry_open: bool = False
     faults: Mapping[str, Any] = field(default_factory=dict)
+    stated: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     record: Any = None
 
     @property
@@ -217,6 +224,7 @@ def read_description(file: str) -> Description:
     lease = None if document.lease is None else table(document.lease, LeaseTable, f"{file}: [lease]")
     digest_lines = _take_digest_lines(document, file)
     program_facets = [facet for facet in client.facets if client.program and facet != LEADERSHIP]
+    stated = stated_features(requests)
     features = take_features(requests, program_facets, file)
     is_expiry_open = "lock" in features and leaves_expiry_open(features["lock"], document.without)
     if "lock" in features:
@@ -251,6 +259,7 @@ def read_description(file: str) -> Description:
         own=own_tables,
         used_placeholders=used_placeholders,
         leaves_expiry_open=is_expiry_open,
+        stated=stated,
         record=lease.record if lease else None,
     )
     templates.check(

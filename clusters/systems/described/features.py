@@ -51,6 +51,12 @@ _SUBMITTED: Final = {
 """Maps each optional task queue feature to the placeholders whose use in the `submit` request implies it."""
 
 
+def stated_features(requests: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return, by facet, the keys of its table that declare features."""
+    tables = {facet: raw for facet, raw in requests.items() if isinstance(raw, dict)}
+    return {facet: {key: raw[key] for key in Features.__struct_fields__ if key in raw} for facet, raw in tables.items()}
+
+
 def take_features(requests: dict[str, Any], of_program: Sequence[str], file: str) -> dict[str, Features]:
     """Return the optional features of each group of operations (facet), such as "lock".
 

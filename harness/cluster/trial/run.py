@@ -37,6 +37,7 @@ from kingslayer.harness.cluster.trial.calls import AnswerMissing, Trial, TrialCa
 from kingslayer.harness.cluster.trial.facet_changes import prove
 from kingslayer.harness.cluster.trial.following import Following
 from kingslayer.harness.cluster.trial.node_relays import Proxies
+from kingslayer.harness.cluster.trial.origins import Origin, origins
 from kingslayer.harness.cluster.trial.own import OwnTrial
 from kingslayer.harness.cluster.trial.own_workloads import try_workloads
 from kingslayer.harness.cluster.trial.serving import Answers, ask_all, note
@@ -51,8 +52,7 @@ from kingslayer.harness.run.store import RunFolder
 from kingslayer.options.config import RunConfig
 from kingslayer.primitives.catalog import BUILT_IN
 from kingslayer.primitives.classes import ClassPrimitive
-from kingslayer.primitives.registry import OWN, promise_table
-from kingslayer.promises.row import Promise
+from kingslayer.primitives.registry import OWN
 from kingslayer.reports.words import amount
 from kingslayer.workloads import ON_REQUEST
 from kingslayer.workloads.holds.leadership import NAME as LEADERSHIP
@@ -113,12 +113,12 @@ def try_system(config: RunConfig, observer: Observer, folder: Path | None = None
     return [*tried, *try_workloads(testbed, replace(config, nodes=len(tried[0].nodes)), observer)]
 
 
-def promised(config: RunConfig) -> dict[Promise, str]:
-    """Return a system's promises, each with what the user must change to make it testable, if anything."""
+def promised(config: RunConfig) -> dict[Origin, str]:
+    """Return the promises that concern a system, each with what the user must change to make it testable."""
     system = system_of(config)
     names = [*fitting_workloads(system), *(name for name in ON_REQUEST if name in system.facets)]
     changes = promises_of(system, config, names, {})
-    return {row: changes[row.name] for row in promise_table() if row.name in changes}
+    return {origin: changes.get(origin.promise.name, "") for origin in origins(system, changes)}
 
 
 async def _try(

@@ -108,16 +108,20 @@ def test_try_lists_what_a_description_promises(tmp_path):
         'survives = ["kill"]\n[server]\nstart = "true"\nready = 7000\n[client]\nport = 7000\n'
         '[client.register]\nread = { request = "GET /{key}", no = 404 }\nwrite = "PUT /{key}/{value}"\n'
     )
+
+    def made(config):
+        return [origin.promise for origin in promised(config) if origin.is_made]
+
     usual = [cluster.RECOVERY, cluster.LIVENESS, cluster.NO_CRASH]
-    assert [*promised(configure(str(file), {"nodes": 1}))] == [LINEARIZABLE, cluster.CRASH, *usual]
-    assert cluster.REMOVAL not in promised(configure(str(file), {"nodes": 3}))  # it has no [members]
+    assert made(configure(str(file), {"nodes": 1})) == [LINEARIZABLE, cluster.CRASH, *usual]
+    assert cluster.REMOVAL not in made(configure(str(file), {"nodes": 3}))  # it has no [members]
 
     joining = file.read_text().replace("ready =", 'join = "true"\nready =')
     joining += '[members]\nlist = "GET /members"\nremove = "DELETE /members/{member.name}"\n'
     (by_itself := tmp_path / "by_itself.toml").write_text(joining)
     (added := tmp_path / "added.toml").write_text(joining + 'add = "PUT /members/{member.name}"\n')
-    assert cluster.REMOVAL not in promised(configure(str(by_itself), {"nodes": 3}))
-    assert cluster.REMOVAL in promised(configure(str(added), {"nodes": 3}))
+    assert cluster.REMOVAL not in made(configure(str(by_itself), {"nodes": 3}))
+    assert cluster.REMOVAL in made(configure(str(added), {"nodes": 3}))
 
 
 @pytest.mark.parametrize(
