@@ -10,6 +10,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from enum import StrEnum
+from itertools import product
 from typing import Final, NamedTuple, TypeVar
 
 from kingslayer.checkers.leases.lifetimes import BEGIN, QuietPeriods
@@ -89,13 +90,22 @@ class AnsweredRequest(NamedTuple):
         return self.operation.begin_ns - max(since_ns, self.calm_since_ns)
 
 
-def effects(rules: Iterable[Rule], standing: StrEnum, step: AnsweredRequest) -> set[StrEnum]:
-    """Return the effects that a step may have had. With an unknown outcome, it may have got any allowed answer."""
-    return {
-        rule.effect
-        for rule in rules
-        if rule.request == step.request and standing in rule.standings and step.answer in (rule.answer, UNKNOWN)
-    }
+class Rules:
+    """The rows of a specification that apply to one service."""
+
+    def __init__(self, rules: Iterable[Rule]) -> None:
+        self._rows = [*rules]
+        self._effects: dict[tuple[str, StrEnum, str], set[StrEnum]] = defaultdict(set)
+        for rule in self._rows:
+            for standing, answer in product(rule.standings, (rule.answer, UNKNOWN)):
+                self._effects[rule.request, standing, answer].add(rule.effect)
+
+    def __iter__(self) -> Iterator[Rule]:
+        return iter(self._rows)
+
+    def effects(self, standing: StrEnum, step: AnsweredRequest) -> set[StrEnum]:
+        """Return the effects that a step may have had. With an unknown outcome, it may have got any allowed answer."""
+        return self._effects[step.request, standing, step.answer]
 
 
 def answer_to(call: RecordedOperation, hold: Hold) -> str | None:
@@ -204,6 +214,9 @@ def first_unexplained(
     Without `repeats_unknown`, it stays open like any other request: a repeated increment would have no last state.
     """
     answered = [number for number, step in enumerate(steps) if step.answer != UNKNOWN]
+    if _fit_as_they_returned(specification, initial, [steps[number] for number in answered]):
+        return None
+
     unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
     pending: dict[int, AnsweredRequest] = {}
     unknown: dict[tuple[str, int], AnsweredRequest] = {}
@@ -230,6 +243,16 @@ def first_unexplained(
             return steps[returning]
         del pending[returning]
     return None
+
+
+def _fit_as_they_returned(
+    specification: Specification[State], initial: State, answered: Sequence[AnsweredRequest]
+) -> bool:
+    """Return whether the order of the answers explains them. It usually does, and then no other need be tried."""
+    states = {initial}
+    for step in sorted(answered, key=lambda step: step.operation.ret):
+        states = {following for state in states for following in specification(state, step)}
+    return bool(states)
 
 
 def _reachable(

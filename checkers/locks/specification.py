@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from kingslayer.checkers.leases.lifetimes import longest_life_ns
-from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, AnsweredRequest, Rule, effects
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, UNKNOWN, YES, AnsweredRequest, Rule, Rules
 from kingslayer.promises.facts import RETURN_S
 from kingslayer.promises.row import Promised
 from kingslayer.units import SECOND_NS
@@ -96,7 +96,7 @@ class HoldSpecification:
     """
 
     def __init__(self, promised: Promised, late_s: float, delay_s: float | None) -> None:
-        self.rules = [rule for rule in RULES if rule.unless not in promised.facts]
+        self.rules = Rules(rule for rule in RULES if rule.unless not in promised.facts)
         self.delay_ns = int((delay_s or 0) * SECOND_NS)
         self.late_ns = int(late_s * SECOND_NS) + self.delay_ns
         # A service that declares no lock delay may still have one, which is no anomaly.
@@ -114,7 +114,7 @@ class HoldSpecification:
             if step.calm_ns(state.changed_ns) > state.expired_after_ns:
                 return
 
-        for effect in effects(self.rules, state.standing(step), step):
+        for effect in self.rules.effects(state.standing(step), step):
             match effect:
                 case HoldEffect.NONE:
                     yield state

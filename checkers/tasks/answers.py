@@ -62,6 +62,7 @@ class TaskAnswers:
         claims = self.claims
         specification: TaskSpecification = promises.TASKS.specification(claims.promised, claims.features.redelivery_s)
         reader = ClaimReader(history, claims.features, claims.certain_timeout_s)
+        holds_by_task = claims.certain_holds(history)
         tasks = TaskHistory.of(history)
         delays = AllowedDelays(history, (op.operation for log in tasks.logs.values() for op in log.grants))
         backlog = Backlog(tasks, claims.timeout_s)
@@ -81,7 +82,7 @@ class TaskAnswers:
             if log.may_be_two_tasks(claims.promised):
                 continue
 
-            holds = reader.holds(log)
+            holds = holds_by_task[log.id]
             steps = [
                 *_steps_of_workers(log, holds, reader, submit.task, claims.timeout_s),
                 *self._statuses(log, submit),

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Final, NamedTuple
 
 import msgspec
 
-from kingslayer.api.facet_values import PROBE_PREFIX, TRIAL_PREFIX
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, first_of_each
@@ -153,6 +152,10 @@ class Claims:
         """Yield each claim."""
         for holds in self._read(history, self.timeout_s).by_task.values():
             yield from holds
+
+    def certain_holds(self, history: History) -> Mapping[str, Sequence[ClaimHold]]:
+        """Return the claims of each task, with the timeouts on which an anomaly may rest."""
+        return self._read(history, self.certain_timeout_s).by_task
 
     def findings(self, history: History, timeout_s: float) -> list[Finding]:
         """Return every anomaly that follows if claims last for `timeout_s`."""

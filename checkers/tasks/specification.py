@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, AnsweredRequest, Rule, effects
+from kingslayer.checkers.specifications import GRACE_NS, NO, REFUSALS_MAX, YES, AnsweredRequest, Rule, Rules
 from kingslayer.promises.facts import AT_MOST_ONCE, SHORT_TTL, WHOLE_PROTOCOL
 from kingslayer.promises.row import Promised
 from kingslayer.units import SECOND_NS
@@ -138,7 +138,7 @@ class TaskSpecification:
     """
 
     def __init__(self, promised: Promised, redelivery_s: float | None) -> None:
-        self.rules = [rule for rule in RULES if not promised.is_true_of(rule.unless, rule.request)]
+        self.rules = Rules(rule for rule in RULES if not promised.is_true_of(rule.unless, rule.request))
         # An abandoned task becomes due only if claims have a known timeout that is short enough for a run.
         self._has_timeout = SHORT_TTL in promised.facts
         self._dispatch_ns = max(DISPATCH_S, redelivery_s or 0) * SECOND_NS + GRACE_NS
@@ -171,7 +171,7 @@ class TaskSpecification:
         if step.is_repeat:  # a worker that has ended its claim may get any answer
             yield state
 
-        for effect in effects(self.rules, state.standing(step), step):
+        for effect in self.rules.effects(state.standing(step), step):
             match effect:
                 case TaskEffect.NONE:
                     yield state
