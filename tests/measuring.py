@@ -71,7 +71,8 @@ def pytest_runtest_makereport(item):
     report = yield
     before_s, _spent_s = _spent_s, cpu_s()
     report.cpu_s = max(_spent_s - before_s, 0)
-    fixtures = [name for name in item.fixturenames if _shared_fixtures_s.get(name, 0) >= COSTLY_FIXTURE_S]
+    used = getattr(item, "fixturenames", ())  # a case file has none
+    fixtures = [name for name in used if _shared_fixtures_s.get(name, 0) >= COSTLY_FIXTURE_S]
     report.shared_s = sum(_shared_fixtures_s[name] for name in fixtures)
     return report
 

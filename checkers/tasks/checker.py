@@ -62,8 +62,8 @@ class Claims:
       that there is nothing to claim, although there was a task. With both `lasting_status` and `exhaustive_claims`, a
       "stale status" that says "claimed" before any claim can have taken the task.
 
-    Cannot detect: tasks that are never handed out, which Redelivery finds. A double claim after a former
-    worker's report that lacks `fenced_reports`. Without `exact_retries`: too many retries after timeouts, which many queues do
+    Cannot detect: tasks that are never handed out, which Redelivery finds. A double claim after a former worker's
+    report that lacks `fenced_reports`. Without `exact_retries`: too many retries after timeouts, which many queues do
     not count. Preferred workers and affinity, which a service may ignore.
 
     Cost: O(n log n), and quadratic in the claims and statuses of one task. Each claim that names no task also looks at
