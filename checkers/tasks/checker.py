@@ -80,7 +80,8 @@ class Claims:
     - A claim with a greater epoch came later, so it excludes the completion of a smaller one, whichever came first.
     - A task counts as available only if its submit returned before the claim was invoked, and if no operation that
       names it, of whatever outcome, was invoked before the claim returned. Each claim of unknown outcome may have taken
-      one such task at any time. Tasks with affinity, or with other preferred workers, do not count.
+      one such task, which choice.py gives time to come back. Tasks with affinity, or with other preferred workers, do
+      not count.
     - A queue may prefetch tasks and call them claimed, or reuse the id of a deleted task. `exhaustive_claims` rules out
       that anybody but a worker takes a task, and `lasting_status` that an id is reused.
     - Deadlines count from the submit's return. Rules that depend on what was submitted are skipped for a task that may
@@ -179,12 +180,14 @@ class Claims:
 
     def _examine(self, history: History, timeout_s: float) -> tuple[list[Finding], list[Symptom]]:
         """Return the anomalies, and the conflicts that a late report may explain."""
-        claims = self._read(history, timeout_s)
         key = (type(self), repr(self.features), timeout_s)
-        return history.derived(key, partial(self._apply_rules, TaskHistory.of(history), claims)), claims.symptoms
+        anomalies = history.derived(key, partial(self._apply_rules, history, timeout_s))
+        return anomalies, self._read(history, timeout_s).symptoms
 
-    def _apply_rules(self, tasks: TaskHistory, claims: _ReadClaims) -> list[Finding]:
+    def _apply_rules(self, history: History, timeout_s: float) -> list[Finding]:
         """Apply all rules to all tasks."""
+        tasks = TaskHistory.of(history)
+        claims = self._read(history, timeout_s)
         promised = self.promised
         rules = PromiseRules(promises.TASKS, promised)
         anomalies: list[Finding] = []
@@ -201,7 +204,8 @@ class Claims:
 
         # Put the kinds first that explain a task's other anomalies.
         anomalies.sort(key=lambda finding: finding.kind not in _CAUSES)
-        anomalies += PromiseRules(promises.TASKS, promised, RuleScope.QUEUE).findings([QueueReading(tasks, promised)])
+        queue = QueueReading(tasks, promised, history, self.features, timeout_s)
+        anomalies += PromiseRules(promises.TASKS, promised, RuleScope.QUEUE).findings([queue])
         return anomalies
 
     def _timeout_of(self, log: TaskLog, default_s: float) -> float:

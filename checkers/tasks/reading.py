@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from kingslayer.api.features import Features
 from kingslayer.checkers.tasks.claim_holds import ClaimHold
 from kingslayer.checkers.tasks.operations import TaskHistory, TaskLog
+from kingslayer.history.history import History
 from kingslayer.promises.row import Promised
 
 
@@ -26,7 +28,10 @@ class TaskReading(NamedTuple):
 
 
 class QueueReading(NamedTuple):
-    """All tasks."""
+    """All tasks. `timeout_s` is the usual timeout of a claim."""
 
     tasks: TaskHistory
     promised: Promised
+    history: History
+    features: Features
+    timeout_s: float

@@ -8,12 +8,14 @@ import msgspec
 import pytest
 
 from kingslayer.api.errors import HistoryError
+from kingslayer.api.features import Features
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Anomaly
 from tests.checkers.drawn_tasks import draw
 from tests.checkers.growth import assert_linear
+from tests.checkers.histories import Did, fault, history
 
 SUBMIT = "submit t1 @ 0-2"
 RETRIED = 'submit t1 {"retries_max": 5} @ 0-2'
@@ -243,6 +245,46 @@ def test_unknown_claims_explain_one_task_each(wording) -> None:
     assert (anomaly.kind, len(anomaly.witness)) == ("priority inversion", 8)
     wording(anomaly.summary, 2)
     assert anomalies(SUBMIT, *high[:2], *lost, claim) == []
+
+
+@pytest.mark.parametrize(
+    ("redelivery_s", "at", "lost", "comes_back", "expected"),
+    [
+        (1, 300, 1, True, ["priority inversion"]),
+        (1, 200, 1, True, []),  # the request may have been late, and so may the dispatch
+        (1, 300, 1, False, []),  # the unknown claim may have been its last attempt
+        (1, 300, 2, True, ["priority inversion"]),
+        (None, 300, 1, True, []),  # a reaper may run once a minute
+        (None, 900, 1, True, ["priority inversion"]),
+        (None, 900, 2, True, []),  # it may be in a back-off
+    ],
+)
+def test_an_unknown_claim_explains_a_choice_only_until_it_has_timed_out(redelivery_s, at, lost, comes_back, expected):
+    urgent = 'submit t2 {"priority": 1, "retries_max": 5, "timeout_s": 1} @ 0-2'
+    lines = [
+        'submit t1 {"timeout_s": 1} @ 0-2',
+        urgent,
+        *["next t9 w2 1 @ 2-3?"] * lost,
+        f"next t1 w1 1 @ {at}-{at + 1}",
+    ]
+    lines += [f"next t2 w3 3 @ {at + 2}-{at + 3}"] * comes_back
+    checker = Claims(Features(redelivery_s=redelivery_s))
+    assert [anomaly.kind for anomaly in checker.check(draw(*lines)).anomalies] == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "until_s", "is_excused"), [("kill", 5, False), ("kill", 15, True), ("clock", 5, True)]
+)
+def test_a_fault_gives_an_unknown_claim_more_time(kind, until_s, is_excused):
+    def claim(task, at_s):
+        asked = {"worker": f"w{task}"}
+        return Did("claim", None, asked, "ok", asked | {"task": task, "epoch": 2}, at_s, at_s + 0.1)
+
+    tasks = [{"id": f"t{priority}", "priority": priority, "retries_max": 5, "timeout_s": 1} for priority in (0, 1)]
+    done = [Did("submit", task["id"], task, "ok", None, 0, 0.1) for task in tasks]
+    done += [Did("claim", None, {"worker": "lost"}, "info", msgspec.UNSET, 1, 2), fault(kind, 3, until_s)]
+    found = Claims(Features(redelivery_s=1)).check(history([*done, claim("t0", 30), claim("t1", 31)]))
+    assert bool(found.anomalies) != is_excused
 
 
 LATER = "status t{} - @ 6-8"
