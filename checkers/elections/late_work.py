@@ -142,7 +142,7 @@ def _time_to_notice_ns(history: History, work: Sequence[Work], turns: Turns) -> 
     begin_ns = turns[1][0].end_ns
     recent_ns = begin_ns - TURN_NS_MAX
     needs_ns = []
-    for fault in history.faults:
+    for fault in history.disturbances:
         if fault.inject_ns < begin_ns and recent_ns < (fault.end_ns or NEVER_COMPLETES):
             needs_ns.append(_notice_ns(fault, work))
 
@@ -165,7 +165,7 @@ def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
 
 def _steady_periods(history: History) -> Iterator[tuple[int, int]]:
     """Yield the periods in which nothing happens that could cause a further takeover."""
-    faults = [fault for fault in history.faults if fault.kind not in OF_LOAD]
+    faults = [fault for fault in history.disturbances if fault.kind not in OF_LOAD]
     edges_ns = {0, NEVER_COMPLETES, *(end.begin_ns for end in exits_in(history))}
     edges_ns.update(time_ns or NEVER_COMPLETES for fault in faults for time_ns in (fault.inject_ns, fault.heal_ns))
 

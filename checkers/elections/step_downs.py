@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kingslayer.checkers.excuses import REMAINS_S
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.history.effects import OF_LOAD, Effect
 from kingslayer.history.history import NEVER_COMPLETES, History
 from kingslayer.history.leaders import statuses
@@ -19,7 +20,7 @@ def successor_of(history: History, node: str, born_ns: int, exit_ns: int) -> str
 
     A successor may wait before it works, so it may show only after the exit.
     """
-    faults = [fault for fault in history.faults if fault.kind not in OF_LOAD]
+    faults = [fault for fault in imposed_on(history) if fault.kind not in OF_LOAD]
     if not any(fault.inject_ns < exit_ns < (fault.end_ns or NEVER_COMPLETES) + SHORTLY_NS for fault in faults):
         return None
 

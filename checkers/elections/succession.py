@@ -11,6 +11,7 @@ from kingslayer.checkers.every_run.server_ends import EndedEvent
 from kingslayer.checkers.every_run.serving import OUTAGE_MIN_S, outage_bound_s
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import seconds
 from kingslayer.history import checks
@@ -71,9 +72,12 @@ class Succession:
         for fault in history.faults:
             if fault.kind not in _DOWN or not fault.verified or fault.store:
                 continue
+            roster = history.roster.at(fault.inject_ns)
+            members = roster.members if roster else self.nodes
+            running = roster.serving if roster else self.nodes
             last_before = {status.node: status for status in answers if status.end_ns <= fault.inject_ns}
-            leaders = [status for status in last_before.values() if status.role == "leader"]
-            survivors = [node for node in self.nodes if not fault.may_hit(node)]
+            leaders = [status for status in last_before.values() if status.role == "leader" and status.node in running]
+            survivors = [node for node in running if not fault.may_hit(node)]
             # A successor is needed only if the fault has hit every node that claimed to lead.
             if not leaders or any(leader.node in survivors for leader in leaders):
                 continue
@@ -87,7 +91,7 @@ class Succession:
                 successors += 1
             elif fault.kind == "pause" and self.orchestrator and self.orchestrator.leads_by_session:
                 continue
-            elif self._has_majority(survivors, [*last_before.values(), *during_fault]):
+            elif self._has_majority(survivors, members, [*last_before.values(), *during_fault]):
                 symptoms += self._symptoms(history, fault, leaders[0], survivors, during_fault)
 
         # Once any failover has worked, one that was merely slow is no reason for doubt.
@@ -100,7 +104,7 @@ class Succession:
         untested_check = checks.gap if len(self.nodes) > 2 else checks.not_applicable
         return verdict_of(self.name, (), checks=[untested_check(self.name, why)])
 
-    def _has_majority(self, survivors: Sequence[str], answers: Sequence[Status]) -> bool:
+    def _has_majority(self, survivors: Sequence[str], members: Sequence[str], answers: Sequence[Status]) -> bool:
         """Return whether these nodes are most of the voters.
 
         Learners do not vote. A learner that the fault has hit still counts in the total, which errs against an
@@ -109,7 +113,7 @@ class Succession:
         if self.orchestrator and not self.orchestrator.needs_majority:
             return bool(survivors)
         learners = {status.node for status in answers if status.role == "learner"}
-        return 2 * len({*survivors} - learners) > len({*self.nodes} - learners.intersection(survivors))
+        return 2 * len({*survivors} - learners) > len({*members} - learners.intersection(survivors))
 
     def _symptoms(
         self,
@@ -153,7 +157,7 @@ def _short_lived(history: History, answers: Sequence[Status]) -> list[Symptom]:
 
     `stops_by_design` allows an exit, but not a series.
     """
-    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=0)
+    first_fault_ns = min((fault.inject_ns for fault in imposed_on(history)), default=0)
     ends = [(op, history.value(op, EndedEvent)) for op in history.non_client_events if (op.f, op.type) == (ENDED, "ok")]
 
     def process_of(status: Status) -> tuple[str, int]:
@@ -192,7 +196,7 @@ def _is_unprovoked(history: History, node: str, reign_begin_ns: int, end: EndedE
     if any(stall.begin_ns < end.time_ns and reign_begin_ns < stall.end_ns for stall in stalls(history)):
         return False
 
-    for fault in history.faults:
+    for fault in imposed_on(history):
         is_during_life = fault.inject_ns < end.time_ns and end.born_ns < (fault.heal_ns or end.time_ns)
         took_predecessor = fault.kind in _DOWN and not fault.may_hit(node) and fault.inject_ns < reign_begin_ns
         if is_during_life and not took_predecessor:
@@ -205,8 +209,11 @@ def _is_unprovoked(history: History, node: str, reign_begin_ns: int, end: EndedE
 def _alone_since_ns(history: History, fault: FaultWindow, end_ns: int) -> int:
     """Return since when no other fault can explain a missing leader; `end_ns` or later if one always can."""
     since_ns = fault.active_ns or 0
-    for other in history.faults:
+    for other in imposed_on(history):
         if other is fault or other.inject_ns >= end_ns:
+            continue
+        is_throughout = other.inject_ns <= fault.inject_ns and (other.end_ns or end_ns) >= end_ns
+        if other.is_absence and is_throughout:  # its node does not count among the survivors
             continue
         if other.gone and other.end_ns:
             # Retries back off, so a cluster may need as long to recover as the fault has lasted.

@@ -78,7 +78,7 @@ class WorkGoesOn:
 
     def _healthy_periods(self, history: History) -> Iterator[tuple[int, int]]:
         """Yield the times between the first fault and the last phase in which a new leader was possible."""
-        faults = [fault for fault in history.faults if fault.kind not in OF_LOAD]
+        faults = [fault for fault in history.disturbances if fault.kind not in OF_LOAD]
         ends = (op.time for op in history.non_client_events if op.process == RUN and op.f in (FINAL, END))
         last_ns = min(ends, default=history.events[-1].time)
         edges_ns = {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns)}
@@ -93,6 +93,12 @@ class WorkGoesOn:
 
     def _can_lead(self, history: History, active: Sequence[FaultWindow], begin_ns: int, end_ns: int) -> bool:
         """Return whether enough nodes ran all the time, and none of these faults kept them from the lease."""
+        roster = history.roster.at(begin_ns)
+        members = roster.members if roster else self.nodes
+        running = roster.serving if roster else self.nodes
+        # The roster has already left out the absent nodes.
+        active = [fault for fault in active if not fault.is_absence]
+
         hit: set[str] = set()
         for fault in active:
             if is_tolerated_death(fault):
@@ -108,8 +114,8 @@ class WorkGoesOn:
         for end in exits_in(history):
             if since_ns <= end.begin_ns < end_ns:
                 hit.update(filter(end.hits, self.nodes))
-        spared = len(self.nodes) - len(hit)
-        return 2 * spared > len(self.nodes) if self.orchestrator.needs_majority else spared > 0
+        spared = len({*running} - hit)
+        return 2 * spared > len(members) if self.orchestrator.needs_majority else spared > 0
 
     def _outage(self, history: History, work: Sequence[Work], what: str, gap: tuple[int, int]) -> Finding:
         since_ns, until_ns = gap
@@ -137,7 +143,9 @@ def _interrupts_steady_work(history: History, work: Sequence[Work], gap: tuple[i
     before = [action for action in work if action.end_ns <= gap[0]][-2:]
     after = [action for action in work if action.end_ns >= gap[1]][:2]
     is_frequent = all(len(pair) > 1 and pair[1].end_ns - pair[0].end_ns <= TURN_NS_MAX for pair in (before, after))
-    return is_frequent and any(abs(fault.inject_ns - before[-1].end_ns) <= TURN_NS_MAX for fault in history.faults)
+    return is_frequent and any(
+        abs(fault.inject_ns - before[-1].end_ns) <= TURN_NS_MAX for fault in history.disturbances
+    )
 
 
 def _may_last(fault: FaultWindow) -> bool:

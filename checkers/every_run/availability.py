@@ -17,6 +17,7 @@ from kingslayer.checkers.every_run.partial_service import why_partial
 from kingslayer.checkers.every_run.serving import Answers, Period, has_seen_state, is_redirected, outage_bound_s
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.checkers.premises import premise_for
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.telling_answers import was_sent
@@ -186,7 +187,7 @@ class _Audit:
 
     def _periods_under_faults(self) -> Iterator[Period]:
         """Yield the periods of any length in which a majority was alone, and no fault was being injected or healed."""
-        faults = self._history.faults
+        faults = imposed_on(self._history)
         in_transition = {ns for fault in faults for ns in (fault.inject_ns, fault.heal_ns)}
         settled = {fault.active_ns for fault in faults}
         for period in serving.healthy_periods(self._history, self._checker.nodes, self._checker.boot_s, least_s=0):
@@ -250,7 +251,7 @@ class _Audit:
 
     def _equal_servers(self, tries: Sequence[RecordedOperation]) -> list[str]:
         """Return the nodes that did an operation before the faults, if a majority did. New members may be learners."""
-        faults = self._history.faults
+        faults = imposed_on(self._history)
         served = {op.invocation.node for op in tries if op.answer and op.end_ns < faults[0].inject_ns}
         roster = self._history.roster.at(faults[0].inject_ns - 1)
         founders = roster.members if roster else self._checker.nodes
@@ -263,7 +264,7 @@ class _Audit:
         self, what: str, tries: Sequence[RecordedOperation], served_ns: Sequence[int], node: str = ""
     ) -> _Duty | None:
         """Return None without two successes before the first fault, which show the healthy cluster's pace."""
-        baseline_ns = served_ns[: bisect_left(served_ns, self._history.faults[0].inject_ns)]
+        baseline_ns = served_ns[: bisect_left(served_ns, imposed_on(self._history)[0].inject_ns)]
         if len(baseline_ns) < 2:
             return None
         healthy_gap_ns = max(later - earlier for earlier, later in pairwise(baseline_ns))
@@ -307,7 +308,7 @@ class _Audit:
         proved_ns = reading.proved_ns if self._were_nodes_down(gap, proving) else 0
         seen = _sentence(gap, duty, failed)
         stuck_ns = max(duty.bound_ns, serving.stuck_bound_s(self._checker.failover_s, self._grace_s) * SECOND_NS)
-        may_be_damaged = any(_may_leave_damage(fault) for fault in history.faults if fault.inject_ns < gap.end_ns)
+        may_be_damaged = any(_may_leave_damage(fault) for fault in imposed_on(history) if fault.inject_ns < gap.end_ns)
         is_outage = self._checker.is_promised and proved_ns >= duty.bound_ns + self._grace_s * SECOND_NS
 
         if proved_ns >= stuck_ns and not (has_ended or duty.node):
@@ -326,7 +327,9 @@ class _Audit:
         first = next((op for op in duty.tries if op.begin_ns >= served_ns), None)
         if first is None:
             return False
-        begun = (fault for fault in self._history.faults if fault.inject_ns <= first.events[-1].time)
+        begun = (fault for fault in imposed_on(self._history) if fault.inject_ns <= first.events[-1].time)
+        # The cluster must serve without a node that stays away on purpose.
+        begun = (fault for fault in begun if fault.gone or not fault.is_absence)
         boot_s = self._checker.boot_s
         return any(fault.end_ns is None or served_ns < serving.recovered_ns(fault, boot_s) for fault in begun)
 
@@ -403,8 +406,8 @@ def _outage_under_fault(history: History, gap: Period, unsuccessful: Sequence[Re
     finding = Finding("outage", seen, events_of(failed[0], failed[-1]), wrong=failed[-1], why="But a majority was up.")
     has_stalled = any(stall.begin_ns < gap.end_ns and gap.begin_ns < stall.end_ns for stall in stalls(history))
     # Other kinds of faults, such as a full disk, may leave damage behind after their heal.
-    earlier = (fault for fault in history.faults if fault.inject_ns < gap.end_ns)
-    earlier_kinds = {fault.kind for fault in earlier if not serving.is_tolerated_death(fault)}
+    earlier = (fault for fault in imposed_on(history) if fault.inject_ns < gap.end_ns)
+    earlier_kinds = {fault.kind for fault in earlier if not (fault.is_absence or serving.is_tolerated_death(fault))}
     is_undamaged = earlier_kinds <= {*serving.CRASHES, "partition", "pause", "idle", "dns"}
 
     is_proved = is_undamaged and not has_stalled and _shows_nodes_down(history, gap, failed)

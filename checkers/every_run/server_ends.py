@@ -19,6 +19,7 @@ from kingslayer.checkers.every_run.crashes import Crash, cause_in, report_in, re
 from kingslayer.checkers.every_run.mistakes import is_failed_assertion, is_mistake, is_segfault
 from kingslayer.checkers.excuses import Symptom, SymptomKind, excuse_for, must_outlive
 from kingslayer.checkers.findings import Finding
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.checkers.symptoms import judged
 from kingslayer.checkers.words import how_ended, seconds
 from kingslayer.history import checks
@@ -184,7 +185,7 @@ def _is_symptom(history: History, op: Op, end: EndedEvent) -> bool:
         return True
 
     # If the node still answered before anybody could restart it, then only its start script has exited.
-    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+    first_fault_ns = min((fault.inject_ns for fault in imposed_on(history)), default=NEVER_COMPLETES)
     return not _has_answered(history, op.node, end.time_ns, first_fault_ns)
 
 
@@ -226,7 +227,7 @@ def _symptom(history: History, op: Op, end: EndedEvent) -> Symptom:
         kinds.append(SymptomKind.DECLARED_END)
     if end.kind is SymptomKind.EXIT and (successor := successor_of(history, op.node or "", end.born_ns, end.time_ns)):
         kinds.append(SymptomKind.STEP_DOWN)
-        of_its_life = (fault for fault in history.faults if end.born_ns < (fault.heal_ns or NEVER_COMPLETES))
+        of_its_life = (fault for fault in imposed_on(history) if end.born_ns < (fault.heal_ns or NEVER_COMPLETES))
         if not any(fault.may_hit(op.node or "") and fault.inject_ns < end.time_ns for fault in of_its_life):
             seen += f". No fault had hit it, so {successor} may have taken its lease early"
 
@@ -282,7 +283,7 @@ def _last_words(end: EndedEvent) -> str:
 
 def _first_trouble_ns(history: History) -> int:
     """Return when the first fault or stall began."""
-    begins = [*(fault.inject_ns for fault in history.faults), *(stall.begin_ns for stall in stalls(history))]
+    begins = [*(fault.inject_ns for fault in imposed_on(history)), *(stall.begin_ns for stall in stalls(history))]
     return min(begins, default=NEVER_COMPLETES)
 
 

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.history.causes import Cause
 from kingslayer.history.effects import Effect
 from kingslayer.history.failures import Failure, failure_of, was_held_back
@@ -95,7 +96,7 @@ def healthy_periods(
     history: History, nodes: Sequence[str], boot_s: float = 0.0, least_s: float = OUTAGE_MIN_S
 ) -> Iterator[Period]:
     """Yield the times after the first fault in which no fault began or ended, and a majority was healthy."""
-    faults = history.faults
+    faults = imposed_on(history)
     if not faults:
         return
     edges_ns = {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns) if ns}
@@ -107,7 +108,7 @@ def healthy_periods(
         if not all(fault.verified for fault in begun):
             continue
 
-        healed = (fault for fault in begun if fault.end_ns and fault not in active)
+        healed = [fault for fault in begun if fault.end_ns and fault not in active]
         since_ns = max([begin_ns, *(recovered_ns(fault, boot_s) for fault in healed)])
         roster = history.roster.at(begin_ns)
         if roster and roster.why_may_not_serve:
@@ -115,8 +116,11 @@ def healthy_periods(
 
         members = roster.members if roster else nodes
         running = roster.serving if roster else nodes
-        if majority := _majority(running, len(members), active):
-            yield Period(since_ns, end_ns, majority, begun[-1], is_calm=not active and running == members)
+        # The roster has already left out the absent nodes.
+        injected = [fault for fault in active if not fault.is_absence]
+        last_fault = next((fault for fault in reversed(begun) if not fault.is_absence), begun[-1])
+        if majority := _majority(running, len(members), injected):
+            yield Period(since_ns, end_ns, majority, last_fault, is_calm=not injected and running == members)
 
 
 def _majority(nodes: Sequence[str], member_count: int, active: Sequence[FaultWindow]) -> list[str]:

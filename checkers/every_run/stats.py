@@ -15,6 +15,7 @@ from typing import Any, Final, SupportsInt
 
 import numpy as np
 
+from kingslayer.checkers.imposed import imposed_on
 from kingslayer.history.causes import Cause
 from kingslayer.history.failures import Failure, failure_of
 from kingslayer.history.history import FAIL, NEVER_COMPLETES, OK, History
@@ -45,7 +46,7 @@ def errors_without_fault(history: History) -> tuple[str, ...]:
 
     Such an error is an unknown outcome, which no checker holds against the server. So the user has to see it.
     """
-    first_fault_ns = min((fault.inject_ns for fault in history.faults), default=NEVER_COMPLETES)
+    first_fault_ns = min((fault.inject_ns for fault in imposed_on(history)), default=NEVER_COMPLETES)
     # Exceptions in the client's code get a message of their own.
     quoted_elsewhere = {raised.error for raised in exceptions(history)}
     errors: dict[str, Counter[str | None]] = defaultdict(Counter)
