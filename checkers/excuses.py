@@ -69,6 +69,7 @@ class Excuse(NamedTuple):
 
     Attributes:
         ends_with_recovery: it no longer holds once the node has stored something, REMAINS_S or more after the heal.
+        name: what the row of a promise calls an excuse that needs no fault.
     """
 
     effects: tuple[Effect, ...]
@@ -76,6 +77,7 @@ class Excuse(NamedTuple):
     kinds: tuple[SymptomKind, ...]
     why: str
     ends_with_recovery: bool = False
+    name: str = ""
 
 
 _DELIBERATE_STOPS: Final = (SymptomKind.EXIT, SymptomKind.ABORT, SymptomKind.PANIC)
@@ -149,8 +151,14 @@ EXCUSES: Final = (
         "the server may have run on damaged files",
     ),
     Excuse((Effect.HOLDS_THREADS,), Window.ACTIVE, (SymptomKind.ASKED_DIGEST,), "a change may be half applied"),
-    Excuse((), None, (SymptomKind.STEP_DOWN,), "a leader may exit when it has lost its lease"),
-    Excuse((), None, (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE), "the system declares it harmless"),
+    Excuse((), None, (SymptomKind.STEP_DOWN,), "a leader may exit when it has lost its lease", name="a lost lease"),
+    Excuse(
+        (),
+        None,
+        (SymptomKind.DECLARED_END, SymptomKind.DECLARED_LINE),
+        "the system declares it harmless",
+        name="`stops_by_design`, `log_excuses` or `children_may_crash`",
+    ),
     Excuse(
         (),
         None,

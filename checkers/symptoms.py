@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
@@ -10,8 +10,11 @@ from msgspec.structs import replace
 from kingslayer.checkers.excuses import Excuse, Symptom, excuse_for
 from kingslayer.checkers.findings import Finding, verdict_of
 from kingslayer.history import checks
+from kingslayer.history.evidence import Contradictions
 from kingslayer.history.history import FaultWindow, History
+from kingslayer.history.roster import OPERATE
 from kingslayer.history.verdict import Verdict
+from kingslayer.promises import cluster
 
 
 def judged(
@@ -28,6 +31,8 @@ def judged(
 ) -> Verdict:
     """Return a checker's verdict. Each symptom is excused by the table, or undecided, or an anomaly.
 
+    The row of the checker's promise counts the excused ones.
+
     Args:
         situations, proved, reasons, one_for_each: as for `verdict_of`. Nothing is proved if a symptom was excused.
         found: anomalies that nothing can excuse.
@@ -35,9 +40,11 @@ def judged(
     """
     findings_by_bug: dict[object, list[Finding]] = defaultdict(list)
     similar_checks: dict[object, list[checks.Check]] = defaultdict(list)
+    excused = Counter[str]()
     for symptom in symptoms:
         if excuse := excuse_for(history, symptom):
             excuse_row, fault = excuse
+            excused[_name_of(excuse_row, fault)] += 1
             check = _excused(checker, symptom, excuse_row, fault)
             similar_checks[excuse_row, check.faults, symptom.nodes, _identity(symptom)].append(check)
         elif symptom.finding and not symptom.doubt:
@@ -57,7 +64,7 @@ def judged(
     ]
     # Without an anomaly, `verdict_of` itself gives an undecided symptom as the reason.
     notes = [check.why for check in symptom_checks if anomalies or not check.is_missing]
-    return verdict_of(
+    verdict = verdict_of(
         checker,
         anomalies,
         proved="" if symptom_checks else proved,
@@ -66,6 +73,22 @@ def judged(
         situations=situations,
         one_for_each=one_for_each,
     )
+
+    promise = next((row for row in cluster.ROWS if checker in row.checks), None)
+    if promise is None or not excused:
+        return verdict
+    return replace(verdict, contradictions={promise.name: Contradictions(dict(excused))})
+
+
+def _name_of(excuse: Excuse, fault: FaultWindow | None) -> str:
+    """Return the words that follow "excused by" on the row of a promise."""
+    if fault is None:
+        return excuse.name
+    if fault.is_restart:
+        return "the restart of a server that had ended by itself"
+    if fault.is_absence or fault.kind == OPERATE:
+        return "an operator's step"
+    return f"the fault {fault.kind}"
 
 
 def _excused(checker: str, symptom: Symptom, excuse: Excuse, fault: FaultWindow | None) -> checks.Check:

@@ -27,7 +27,7 @@ from kingslayer.checkers.premises import forbidden
 from kingslayer.checkers.words import seconds, show
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history import checks
-from kingslayer.history.evidence import Contradictions
+from kingslayer.history.evidence import Contradictions, merged
 from kingslayer.history.history import History
 from kingslayer.history.kinds import Freedom, about
 from kingslayer.history.op import freeze
@@ -44,6 +44,7 @@ class Accounts:
     def __init__(self, history: History, verdict: Verdict) -> None:
         self._history = history
         self._freedoms = freedoms_of(history)
+        self._of_checkers = verdict.contradictions
         # A checker reports only some of its anomalies. A reported one of the same kind stands for each of the others.
         self._kinds_by_key: dict[Any, set[str]] = defaultdict(set)
         for anomaly in (*verdict.anomalies, *verdict.unreported):
@@ -86,7 +87,7 @@ class Accounts:
         for promise, found in self._unexplained.items():
             excused = dict(self._excused.get(promise.name, {}))
             by_promise[promise.name] = Contradictions(excused, len(found), _why(promise, found[0]))
-        return by_promise
+        return merged([by_promise, self._of_checkers])
 
     def verdict(self) -> Verdict | None:
         """Return an unknown verdict if a contradiction is unexplained."""

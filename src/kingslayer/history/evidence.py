@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -42,3 +44,17 @@ class Contradictions(msgspec.Struct, frozen=True, omit_defaults=True):
     excused: dict[str, int] = {}
     unexplained: int = 0
     why: str = ""
+
+
+def merged(parts: Iterable[Mapping[str, Contradictions]]) -> dict[str, Contradictions]:
+    """Add up some contradictions by promise."""
+    by_promise: dict[str, Contradictions] = {}
+    for part in parts:
+        for promise, found in part.items():
+            earlier = by_promise.get(promise, Contradictions())
+            by_promise[promise] = Contradictions(
+                excused=dict(Counter(earlier.excused) + Counter(found.excused)),
+                unexplained=earlier.unexplained + found.unexplained,
+                why=earlier.why or found.why,
+            )
+    return by_promise

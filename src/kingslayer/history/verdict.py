@@ -10,7 +10,7 @@ import msgspec
 from kingslayer.history.causes import Cause, Problem, gravest
 from kingslayer.history.checks import Check, ExcusedCrash
 from kingslayer.history.checks import Status as Status
-from kingslayer.history.evidence import Contradictions, Evidence
+from kingslayer.history.evidence import Contradictions, Evidence, merged
 from kingslayer.history.traffic import Message, Statistics
 
 
@@ -162,6 +162,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
             {"contended_requests": 40}. A run is not valid without the first one, and names any other that it missed.
             With neither checks nor situations, the checker is one check of all operations.
         unreported: further anomalies, which look like repetitions of the reported ones.
+        contradictions: by promise, what the checker saw that contradicts its sentence, and is no anomaly.
     """
 
     status: Status
@@ -173,6 +174,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     checks: tuple[Check, ...] = ()
     situations: dict[str, int] = {}
     unreported: tuple[Anomaly, ...] = ()
+    contradictions: dict[str, Contradictions] = {}
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
@@ -201,6 +203,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         checks=tuple(check for part in parts for check in part.checks),
         situations={name: count for part in parts for name, count in part.situations.items()},
         unreported=tuple(anomaly for part in parts for anomaly in part.unreported),
+        contradictions=merged(part.contradictions for part in parts),
     )
 
 

@@ -164,7 +164,7 @@ NO_ERRORS: Final = Promise(
 )
 NO_CRASH: Final = Promise(
     name="cluster.no_crash",
-    sentence="No server crashes or panics",
+    sentence="No server crashes or panics without a cause",
     situation="a server and its log are watched for a whole run",
     checks=("server ends", "log patterns"),
     count="servers",
