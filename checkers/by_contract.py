@@ -35,8 +35,10 @@ def checked_by_contract(name: str, check: Callable[[History], Verdict], history:
     used_before = len(freedoms.used)
     verdict = _without_allowed(name, check, history)
     # The checker of a user's promise is named after that promise. A withdrawn promise needs no evidence.
-    if verdict.cause is Cause.UNDECIDED and freedoms.contract.withdrawing(name, None):
-        return Verdict(status="valid", checks=(checks.excused(name, f'`without` has "{name}"', ()),))
+    in_doubt = [promise for promise, found in verdict.contradictions.items() if found.unexplained]
+    for promise in (name, *in_doubt):
+        if verdict.cause is Cause.UNDECIDED and freedoms.contract.withdrawing(promise, None):
+            return Verdict(status="valid", checks=(checks.excused(name, f'`without` has "{promise}"', ()),))
     needed = freedoms.used[used_before:]
     if not needed:
         return verdict

@@ -204,6 +204,11 @@ class Symptom(NamedTuple):
     bug: Hashable = None
     crash: Crash | None = None
 
+    @property
+    def why_undecided(self) -> str:
+        """What was seen, and why that is no proof."""
+        return f"{self.seen}. That is no proof: {self.doubt}"
+
 
 def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow | None] | None:
     """Return the first row of the table that excuses a symptom, with its fault if it needs one."""

@@ -53,8 +53,8 @@ def judged(
             if finding not in of_same_bug[-1:]:  # several symptoms in a row may share one finding
                 of_same_bug.append(finding)
         else:
-            why = f"{symptom.seen}. That is no proof: {symptom.doubt}"
-            similar_checks[symptom.doubt, symptom.nodes].append(checks.not_checked(checker, why, symptom.cause))
+            check = checks.not_checked(checker, symptom.why_undecided, symptom.cause)
+            similar_checks[symptom.doubt, symptom.nodes].append(check)
 
     # Report the first of each group, with the size of the group.
     symptom_checks = [_counted(similar) for similar in similar_checks.values()]

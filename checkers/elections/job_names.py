@@ -1,4 +1,4 @@
-"""What the names of jobs show: that a batch was claimed before a takeover, or that two nodes can name one job."""
+"""What the names of jobs show: that a batch may date from before a takeover, or that two nodes can name one job."""
 
 from __future__ import annotations
 
@@ -48,33 +48,18 @@ def _begins_count(job: str, next_job: str) -> bool:
 
 def precede_successor(late: LateWork, work: Sequence[Work]) -> bool:
     """Return whether the late jobs have lower numbers than each job that the successor has started beside them."""
-    return bool(_numbers_up_to_successor(late, work))
-
-
-def is_whole_batch(late: LateWork, work: Sequence[Work]) -> bool:
-    """Return whether the old leader has done each job from its first late one up to the successor's first.
-
-    The numbers then come from one sequence, which had issued them before the successor began.
-    """
-    wanted = _numbers_up_to_successor(late, work)
-    done = _numbers([action for action in work if action.node == late.actions[0].node])
-    return bool(wanted) and all(map(set(done).__contains__, wanted))
-
-
-def _numbers_up_to_successor(late: LateWork, work: Sequence[Work]) -> range:
-    """Return the numbers from the first late job to just below the successor's; none if a late one is not below."""
     of_old_leader = _numbers(late.actions)
     beside = [action for action in work if late.before.end_ns <= action.end_ns <= late.after.end_ns]
     of_successor = _numbers([action for action in beside if action.node == late.before.node])
     if not (of_old_leader and of_successor):
-        return range(0)
+        return False
 
     # The successor may have been at work for a while, as beside a paused leader.
     earlier = set(_numbers([action for action in work if action.node == late.before.node]))
     first = min(of_successor)
     while first - 1 in earlier:
         first -= 1
-    return range(min(of_old_leader), first) if max(of_old_leader) < first else range(0)
+    return max(of_old_leader) < first
 
 
 def _numbers(work: Sequence[Work]) -> list[int]:

@@ -4,11 +4,20 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from kingslayer.api.stated_work import StatedWork
 from kingslayer.checkers.elections import job_names
-from kingslayer.checkers.elections.work_log import NOTICE_NS, SESSION_NOTICE_NS, Disturbance, Shard, Work, lines_of
+from kingslayer.checkers.elections.work_log import (
+    NOTICE_NS,
+    SESSION_NOTICE_NS,
+    Disturbance,
+    Shard,
+    Work,
+    WorkAllowance,
+    lines_of,
+)
 from kingslayer.checkers.excuses import Symptom
 from kingslayer.checkers.findings import Finding
 from kingslayer.checkers.words import seconds, show
@@ -43,6 +52,14 @@ class Repeat(NamedTuple):
     second: Work
 
 
+class _Covered(NamedTuple):
+    """A repeat that a rule of the model covers. `lacking` is the fact that this rule needs and lacks, or ""."""
+
+    repeat: Repeat
+    allowance: WorkAllowance
+    lacking: str = ""
+
+
 class JobStarts:
     """The repeated starts in one shard.
 
@@ -58,6 +75,27 @@ class JobStarts:
         self._has_leader = has_lease or not stated.shared_jobs
         self._repeats = _repeats_in(shard.work)
         self.recurring = _recurring_job(self._repeats, shard.disturbances)
+        self._covered = self._cover() if self.recurring is None else {}
+
+    def _cover(self) -> dict[int, _Covered]:
+        """Return the repeats that some rule covers, by their ids."""
+        covered: dict[int, _Covered] = {}
+        for rule in (self._retries, self._retried_batches, self._late_rounds):
+            for disturbance in self._shard.disturbances:
+                explained = {key for key, found in covered.items() if not found.lacking}
+                unexplained = [repeat for repeat in self._repeats if id(repeat) not in explained]
+                if disturbance.can_depose:
+                    covered |= {id(found.repeat): found for found in rule(unexplained, disturbance)}
+        return covered
+
+    @cached_property
+    def names_can_repeat(self) -> bool:
+        """Whether the names show that two nodes would log the same name for one job."""
+        return job_names.can_repeat(self._shard.work)
+
+    def excused(self) -> Iterator[tuple[Repeat, WorkAllowance]]:
+        """Yield the repeats that the model explains, each with its allowance."""
+        return ((found.repeat, found.allowance) for found in self._covered.values() if not found.lacking)
 
     def symptoms(self) -> Iterator[Symptom]:
         """Yield a symptom for the repeats that the model cannot explain, and one for each fact that others need."""
@@ -67,14 +105,7 @@ class JobStarts:
             yield Symptom(seen, doubt=doubt)
             return
 
-        # For each repeat that some rule covers, by its id: the fact that this rule lacks, or "".
-        lacking: dict[int, str] = {}
-        for rule in (self._retries, self._retried_batches, self._late_rounds):
-            for disturbance in self._shard.disturbances:
-                unexplained = [repeat for repeat in self._repeats if lacking.get(id(repeat)) != ""]
-                if disturbance.can_depose:
-                    lacking |= {id(repeat): fact for repeat, fact in rule(unexplained, disturbance)}
-
+        lacking = {key: found.lacking for key, found in self._covered.items()}
         may_count = not self._stated.shared_jobs and job_names.may_be_own_counts(self._shard.work)
         by_doubt = defaultdict(list)
         for repeat in self._repeats:
@@ -86,7 +117,7 @@ class JobStarts:
             finding = _started_twice(repeats, self._shard.disturbances if self._has_leader else ())
             yield Symptom(finding.summary, finding, doubt)
 
-    def _retries(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[tuple[Repeat, str]]:
+    def _retries(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[_Covered]:
         """Yield the repeats whose first start a disturbance may have interrupted, each with the fact that it needs."""
         takeover_ns = _takeover_ns(disturbance, self._shard.work)
         by_node = defaultdict(list)
@@ -102,11 +133,11 @@ class JobStarts:
             older_jobs = {repeat.job for repeat in retries if repeat.first.end_ns < recent_ns}
             for repeat in retries:
                 if repeat.job not in older_jobs:
-                    yield repeat, ""
+                    yield _Covered(repeat, WorkAllowance.RETRY)
                 elif batch is None:
-                    yield repeat, _NEEDS_JOB_S if self._job_ns is None else ""
+                    yield _Covered(repeat, WorkAllowance.RETRY, _NEEDS_JOB_S if self._job_ns is None else "")
                 elif len(older_jobs) <= batch:
-                    yield repeat, ""
+                    yield _Covered(repeat, WorkAllowance.RETRY)
 
     def _may_be_running(self, repeat: Repeat, disturbance: Disturbance, takeover_ns: int | None) -> bool:
         first = repeat.first
@@ -119,7 +150,7 @@ class JobStarts:
         began_as_old_leader = takeover_ns is not None and first.begin_ns > takeover_ns
         return not (had_finished or began_afterwards or began_as_old_leader)
 
-    def _retried_batches(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[tuple[Repeat, str]]:
+    def _retried_batches(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[_Covered]:
         """Yield the repeats between an old leader that finishes its batch and a successor that retries it."""
         batch = self._stated.batch
         if not batch or self._stated.retries is False:
@@ -133,9 +164,10 @@ class JobStarts:
 
         for of_node in by_node.values():
             if len(of_node) <= batch + self._shard.pace.lines_within(0):
-                yield from ((repeat, "" if self._stated.retries else _NEEDS_RETRIES) for repeat in of_node)
+                fact = "" if self._stated.retries else _NEEDS_RETRIES
+                yield from (_Covered(repeat, WorkAllowance.RETRIED_BATCH, fact) for repeat in of_node)
 
-    def _late_rounds(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[tuple[Repeat, str]]:
+    def _late_rounds(self, repeats: Sequence[Repeat], disturbance: Disturbance) -> Iterator[_Covered]:
         """Yield the repeats that a disturbed node has caused in one round, each with the fact that it needs."""
         if not self._has_leader:
             return
@@ -143,12 +175,14 @@ class JobStarts:
             round_lines = self._shard.pace.lines_within(0)
             held_back = 0 if self._stated.buffered is False else self._shard.lines_held_back(looks[0])
             if len(late) <= round_lines:
+                allowance = WorkAllowance.LATE_ROUND
                 fact = "" if self._has_lease else _NEEDS_LEASE
             elif lines_of(looks) <= round_lines + held_back:
+                allowance = WorkAllowance.BUFFERED
                 fact = "" if self._stated.buffered else _NEEDS_BUFFERED
             else:
                 continue
-            yield from ((repeat, fact) for repeat in late)
+            yield from (_Covered(repeat, allowance, fact) for repeat in late)
 
 
 def _repeats_in(work: Sequence[Work]) -> list[Repeat]:

@@ -41,6 +41,7 @@ class LateWork(NamedTuple):
         before, after: the leader's action before the first late one, and its last action among them or just after.
         excess: the number of lines that neither a late round nor the time to notice explains.
         has_led: False if the node was a standby, which has claimed and done nothing before.
+        length_ns: for how long the node certainly kept working.
         held_back: how many of the excess lines a buffer can have held since before the takeover.
         is_burst: the lines came all at once.
     """
@@ -50,26 +51,23 @@ class LateWork(NamedTuple):
     after: Work
     excess: int
     has_led: bool
+    length_ns: int
     held_back: int = 0
     is_burst: bool = False
-
-    @property
-    def length_ns(self) -> int:
-        return self.actions[-1].begin_ns - self.actions[0].end_ns
 
 
 def late_work_in(history: History, shard: Shard, tolerance_s: float | None) -> Iterator[LateWork]:
     """Yield each lasting overlap and each burst. `tolerance_s` replaces the time that an old leader gets to notice."""
     stated_ns = None if tolerance_s is None else int(tolerance_s * SECOND_NS)
-    for begin_ns, end_ns in _steady_periods(history):
+    for begin_ns, end_ns in steady_periods(history):
         within = [action for action in shard.work if begin_ns <= action.begin_ns and action.end_ns <= end_ns]
         for turns in _alternations(within, TURN_NS_MAX):
-            notice_ns = _time_to_notice_ns(history, shard.work, turns) if stated_ns is None else stated_ns
+            notice_ns = time_to_notice_ns(history, shard.work, turns[1][0].end_ns) if stated_ns is None else stated_ns
             if _overlap_ns(turns) > notice_ns:
                 yield _overlap(shard, _continued(turns, shard), notice_ns)
 
     period_ns = shard.pace.period_ns
-    for turns in _alternations(shard.work, max(NOTICE_NS, 2 * period_ns)) if period_ns else ():
+    for turns in _alternations(shard.work, shard.pace.rest_ns) if period_ns else ():
         if _overlap_ns(turns) > max(LONG_NS, stated_ns or 0) and _both_keep_pace(turns, period_ns):
             yield _overlap(shard, turns, max(SESSION_NOTICE_NS, stated_ns or 0))
 
@@ -79,12 +77,11 @@ def late_work_in(history: History, shard: Shard, tolerance_s: float | None) -> I
 def _continued(turns: Turns, shard: Shard) -> Turns:
     """Return an overlap with the turns that follow it without a break, whatever faults begin or end meanwhile."""
     nodes = {turns[0][0].node, turns[1][0].node}
-    rest_ns_max = max(NOTICE_NS, 2 * shard.pace.period_ns)
     actions = [action for turn in turns for action in turn]
     latest_ns = {action.node: action.end_ns for action in actions}
     for action in shard.work:
         if action.node in nodes and action.event.index > actions[-1].event.index:
-            if action.end_ns - min(latest_ns.values()) > rest_ns_max:
+            if action.end_ns - min(latest_ns.values()) > shard.pace.rest_ns:
                 break
             actions.append(action)
             latest_ns[action.node] = action.end_ns
@@ -111,7 +108,7 @@ def _overlap(shard: Shard, turns: Turns, notice_ns: int) -> LateWork:
     before = [action for action in of_leader if action.end_ns <= late[0].end_ns][-1]
     after = next(action for action in of_leader if action.end_ns >= late[-1].end_ns)
     excess = lines_of(action for action in late if action.begin_ns > begin_ns + notice_ns)
-    return LateWork(late, before, after, max(1, excess), has_led)
+    return LateWork(late, before, after, max(1, excess), has_led, _length_ns(late))
 
 
 def _bursts(shard: Shard) -> Iterator[LateWork]:
@@ -122,24 +119,19 @@ def _bursts(shard: Shard) -> Iterator[LateWork]:
         if excess > 0 and before[0].node == after[0].node and _has_kept_leading(shard, before[-1], after[0]):
             held_back = shard.lines_held_back(turn[0])
             has_led = shard.previous(turn[0]) is not None
-            yield LateWork(turn, before[-1], after[0], excess, has_led, held_back, is_burst=True)
+            yield LateWork(turn, before[-1], after[0], excess, has_led, _length_ns(turn), held_back, is_burst=True)
 
 
 def _has_kept_leading(shard: Shard, before: Work, after: Work) -> bool:
     """Return whether a node led all the time between two actions. If it stops soon after, the second one was late."""
-    if after.begin_ns - before.end_ns > max(NOTICE_NS, 2 * shard.pace.period_ns):
+    if after.begin_ns - before.end_ns > shard.pace.rest_ns or shard.is_disturbed(before, after):
         return False
-    for disturbance in shard.disturbances:
-        is_near = disturbance.begin_ns < after.end_ns and before.begin_ns < disturbance.end_ns + NOTICE_NS
-        if is_near and disturbance.hits(before.node):
-            return False
     later_ns = (action.begin_ns - after.end_ns for action in shard.work if action.node == after.node)
     return any(NOTICE_NS < time_ns < NOTICE_NS + TURN_NS_MAX for time_ns in later_ns)
 
 
-def _time_to_notice_ns(history: History, work: Sequence[Work], turns: Turns) -> int:
-    """Return how long an old leader may need to notice its loss, after the faults before these turns."""
-    begin_ns = turns[1][0].end_ns
+def time_to_notice_ns(history: History, work: Sequence[Work], begin_ns: int) -> int:
+    """Return how long an old leader may need to notice its loss from a moment on, after the faults before it."""
     recent_ns = begin_ns - TURN_NS_MAX
     needs_ns = []
     for fault in history.disturbances:
@@ -163,7 +155,7 @@ def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
     return SESSION_NOTICE_NS if fault.has(Effect.LOSES_SERVICE) and not only_cuts_nodes else NOTICE_NS
 
 
-def _steady_periods(history: History) -> Iterator[tuple[int, int]]:
+def steady_periods(history: History) -> Iterator[tuple[int, int]]:
     """Yield the periods in which nothing happens that could cause a further takeover."""
     faults = [fault for fault in history.disturbances if fault.kind not in OF_LOAD]
     edges_ns = {0, NEVER_COMPLETES, *(end.begin_ns for end in exits_in(history))}
@@ -195,6 +187,10 @@ def _alternations(work: Sequence[Work], rest_ns_max: int) -> Iterator[list[list[
             series.append(turn)
         if len(series) >= TURNS:
             yield series
+
+
+def _length_ns(actions: Sequence[Work]) -> int:
+    return actions[-1].begin_ns - actions[0].end_ns
 
 
 def _overlap_ns(turns: Turns) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
+from enum import StrEnum
 from itertools import groupby, pairwise
 from statistics import median
 from typing import Final, NamedTuple
@@ -32,6 +33,21 @@ PACE_MARGIN: Final = 1.25
 """A leader may work this much faster than on average."""
 DELAYS_PER_TAKEOVER: Final = 3
 """A leader commonly renews its lease three times in its length, so a shorter delay than that costs it no lease."""
+
+
+class WorkAllowance(StrEnum):
+    """Why a correct orchestrator logs work beside its successor, or starts a job again. The promise counts each."""
+
+    NOTICE = "the time to notice"
+    TOLERANCE = "`exclusive_s`"
+    LATE_ROUND = "one late round"
+    BATCH = "`batch`"
+    BUFFERED = "`buffered`"
+    RETRY = "a retry of a job that may have been interrupted"
+    RETRIED_BATCH = "`retries`"
+    UNSTEADY = "clock skew, a stall or a repeating fault, under which short overlaps are not judged"
+    FURTHER_FAULT = "a further fault, heal or stall, after which the time to notice begins again"
+    MAY_HAVE_LED = "a fault or a break at the successor, in which the old leader may have led again"
 
 
 class WorkEvent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -88,6 +104,11 @@ class Pace(NamedTuple):
     round_lines: int = 1
     lines_per_ns: float = 0.0
 
+    @property
+    def rest_ns(self) -> int:
+        """A node that logs nothing for longer has interrupted its work."""
+        return max(NOTICE_NS, 2 * self.period_ns)
+
     def lines_within(self, length_ns: int) -> int:
         """Return how many lines a correct old leader logs at most in some time, with its late round."""
         return LATE_ROUNDS * self.round_lines + math.floor(PACE_MARGIN * self.lines_per_ns * length_ns)
@@ -105,6 +126,14 @@ class Shard:
         """Return what the node of an action had logged last before it."""
         earlier = (other for other in reversed(self.work) if other.event.index < action.event.index)
         return next((other for other in earlier if other.node == action.node), None)
+
+    def is_disturbed(self, before: Work, after: Work) -> bool:
+        """Return whether a node may have been disturbed between two of its actions, or just before."""
+        for disturbance in self.disturbances:
+            is_near = disturbance.begin_ns < after.end_ns and before.begin_ns < disturbance.end_ns + NOTICE_NS
+            if is_near and disturbance.hits(before.node):
+                return True
+        return False
 
     def lines_held_back(self, action: Work) -> int:
         """Return how many lines a node can have produced as the leader since its last output before an action."""

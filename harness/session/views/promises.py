@@ -182,7 +182,10 @@ def how_often_held(standing: Standing, faults_max: int | None) -> str:
 
 def exceptions(standing: Standing) -> list[str]:
     """Return a phrase for each excuse that answers have needed, because they contradict the sentence."""
-    return [f"{count:,} excused by {excuse}" for excuse, count in standing.excused.most_common()]
+    phrases = [f"{count:,} excused by {excuse}" for excuse, count in standing.excused.most_common()]
+    if standing.overlap_s:
+        phrases.append(f"the longest overlap was {standing.overlap_s:g} s")
+    return phrases
 
 
 def _times_and_faults(standing: Standing, faults_max: int | None) -> str:

@@ -39,11 +39,13 @@ class Contradictions(msgspec.Struct, frozen=True, omit_defaults=True):
         excused: their number by excuse, which is a line of `without` or an allowance for a common design.
         unexplained: the number of those without an excuse. Any of them makes the verdict unknown.
         why: the first of these, and what to do about it.
+        overlap_s: for a leader's work, how long the longest excused overlap with a successor lasted.
     """
 
     excused: dict[str, int] = {}
     unexplained: int = 0
     why: str = ""
+    overlap_s: float = 0.0
 
 
 def merged(parts: Iterable[Mapping[str, Contradictions]]) -> dict[str, Contradictions]:
@@ -56,5 +58,6 @@ def merged(parts: Iterable[Mapping[str, Contradictions]]) -> dict[str, Contradic
                 excused=dict(Counter(earlier.excused) + Counter(found.excused)),
                 unexplained=earlier.unexplained + found.unexplained,
                 why=earlier.why or found.why,
+                overlap_s=max(earlier.overlap_s, found.overlap_s),
             )
     return by_promise

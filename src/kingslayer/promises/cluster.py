@@ -90,7 +90,7 @@ EXCLUSIVE_LEADER: Final = Promise(
 )
 SINGLE_WORKER: Final = Promise(
     name="cluster.single_worker",
-    sentence="An old leader does not go on working beside its successor",
+    sentence="An old leader stops working beside its successor after one round or its time to notice, usually 2 s",
     needs=(REPLICAS, LOGS_WORK),
     situation="another node takes over the work",
     checks=("work",),

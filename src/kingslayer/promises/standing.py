@@ -172,6 +172,11 @@ class Standing:
         return sum((Counter(found.excused) for found in self._contradictions), Counter[str]())
 
     @property
+    def overlap_s(self) -> float:
+        """How long the longest excused overlap of an old leader's work with its successor's lasted; 0 if none did."""
+        return max((found.overlap_s for found in self._contradictions), default=0.0)
+
+    @property
     def _contradictions(self) -> list[Contradictions]:
         of_runs = ((run.summary.contradictions or {}).get(self.promise.name) for run in self.tried)
         return [found for found in of_runs if found]

@@ -115,12 +115,15 @@ def test_names_that_never_repeat_hide_no_second_leader(until_s, facts, expected)
     assert answer(*takeover(own_id, until_s), cut, **facts) == expected
 
 
-@pytest.mark.parametrize(("first_of_successor", "expected"), [(130, "valid"), (131, "batch")])
-def test_consecutive_numbers_show_a_claimed_batch(first_of_successor, expected):
+@pytest.mark.parametrize(
+    ("first_of_successor", "stated", "expected"),
+    [(150, {}, "batch"), (151, {}, "batch"), (150, {"batch": 40}, "valid"), (10, {}, TWO)],
+)
+def test_job_numbers_below_the_successors_only_suggest_a_batch(first_of_successor, stated, expected):
     def number(node, step):
         return 100 + step if node == "n1" else first_of_successor + step - 16
 
-    assert answer(*takeover(number, old_until_s=15), CUT) == expected
+    assert answer(*takeover(number, old_until_s=25), CUT, **stated) == expected
 
 
 def test_without_a_lease_nodes_may_share_jobs_with_due_times():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from itertools import combinations, groupby
 from math import inf
 from statistics import median
@@ -12,7 +13,7 @@ from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from kingslayer.checkers.elections.late_work import LONG_NS, PACE_SHARE, TURNS, late_work_in
-from kingslayer.checkers.elections.work import SingleWorker
+from kingslayer.checkers.elections.work import EXTRA_ROUNDS_MIN, SingleWorker
 from kingslayer.checkers.elections.work_log import NOTICE_NS, TURN_NS_MAX, Shard, work_in
 from kingslayer.history.op import WORK
 from tests.checkers.histories import NO_CALL, SECOND_NS, Did, fault, history, stall
@@ -93,10 +94,14 @@ def test_an_overlap_is_no_evidence(letters, handovers):
     assert check.counts["handovers"] == handovers
 
 
+def period_of(letters, step_s):
+    steps = [len(rest) + 1 for _, rest in re.findall(r"(\d)(?=( *)\1)", letters)]
+    return median(steps) * step_s if steps else 0
+
+
 def works_side_by_side(letters, step_s):
     """Try each stretch of the work of each pair of nodes."""
-    steps = [len(rest) + 1 for _, rest in re.findall(r"(\d)(?=( *)\1)", letters)]
-    period_s = median(steps) * step_s if steps else 0
+    period_s = period_of(letters, step_s)
     for pair in combinations("123", 2):
         own = [(letter, step * step_s) for step, letter in enumerate(letters, 1) if letter in pair]
         turns = [[at_s for _, at_s in turn] for _, turn in groupby(own, lambda action: action[0])]
@@ -119,11 +124,49 @@ def works_side_by_side(letters, step_s):
     return False
 
 
+def extra_rounds(letters, step_s):
+    """Return the most turns that one node has beside a successor, beyond its time to notice and one late round."""
+    notice_s = NOTICE_NS / SECOND_NS
+    rest_s = max(notice_s, 2 * period_of(letters, step_s))
+    turns = [(match[1], match.start(), match.end() - 1) for match in re.finditer(r"(\d)(?: *\1)*", letters)]
+
+    # By the first step of each late turn: whether the leader kept its pace around it.
+    late = {}
+    leader = turns[-1][0]
+    for node, first, last in reversed(turns):
+        before, after = letters.rfind(leader, 0, first), letters.find(leader, last)
+        break_s = inf if node == leader or before < 0 else (after - before) * step_s - LOOK_S
+        is_brief = break_s <= TURN_NS_MAX / SECOND_NS and (last - first) * step_s - LOOK_S <= notice_s
+        if break_s <= rest_s or is_brief:
+            late[first] = break_s <= rest_s
+        else:
+            leader = node
+
+    reigns = [(node, first) for node, first, _ in turns if first not in late]
+    overstays = defaultdict(list)
+    for node, first, _ in (turn for turn in turns if turn[1] in late):
+        own_reign = max((begin for other, begin in reigns if other == node and begin < first), default=None)
+        overstays[node, own_reign].append(first)
+
+    counts = [0]
+    for (_, own_reign), firsts in overstays.items():
+        takeover = firsts[0] if own_reign is None else min(begin for _, begin in reigns if begin > own_reign)
+        noticed = [first for first in firsts if (first - takeover) * step_s - LOOK_S > notice_s]
+        counts.append(sum(late[first] for first in noticed if (first - noticed[0]) * step_s - LOOK_S > notice_s))
+    return max(counts)
+
+
 @settings(max_examples=examples(200))
 @given(st.text("1122 3", min_size=1, max_size=24).filter(str.strip), st.sampled_from([0.25, 0.5, 2.0]))
 @example("121 12121", 2.0)
+@example("21112121", 2.0)
+@example("112221222122212221222", 2.0)
 def test_the_checker_agrees_with_the_oracle(letters, step_s):
     """The oracle is about overlaps. A very uneven pace can also make a burst, which test_late_work.py covers."""
     told = history([work(letters, step_s)])
     assume(not any(late.is_burst for late in late_work_in(told, Shard(work_in(told), ()), None)))
-    assert found(letters, step_s=step_s) == (TWO if works_side_by_side(letters, step_s) else "valid")
+    rounds = extra_rounds(letters, step_s)
+    if works_side_by_side(letters, step_s) or rounds >= EXTRA_ROUNDS_MIN:
+        assert found(letters, step_s=step_s) == TWO
+    else:
+        assert found(letters, step_s=step_s) == ("unknown" if rounds else "valid")

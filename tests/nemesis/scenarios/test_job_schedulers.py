@@ -31,7 +31,9 @@ work_lines = ['started job (?P<job>\\d+) of shard (?P<shard>\\w)']
 
 def described(folder, design, *, fencing=False, record="", key="lease:"):
     shutil.copy(OVER_STORE / "job_scheduler.py", folder)
-    return write(folder, DESCRIPTION.format(design=design, fencing=str(fencing).lower(), record=record, key=key))
+    description = DESCRIPTION.format(design=design, fencing=str(fencing).lower(), record=record, key=key)
+    # That design claims 16 more jobs when it has 15 left.
+    return write(folder, description + ("batch = 31\n" if design == "drains" else ""))
 
 
 def played(folder, design, nemesis, verdict, **keys):
