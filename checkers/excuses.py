@@ -219,7 +219,7 @@ def excuse_for(history: History, symptom: Symptom) -> tuple[Excuse, FaultWindow 
             return excuse, None
         # A start by the supervisor explains what a restart does to a server, but never the end of one.
         is_about_end = SymptomKind.KILLED_CHILD in excuse.kinds
-        for fault in imposed_on(history) if is_about_end else history.disturbances:
+        for fault in imposed_on(history) if is_about_end else history.faults_and_restarts:
             is_hit = any(fault.may_affect(node, effect) for node in symptom.nodes for effect in excuse.effects)
             if excuse.effects == (Effect.RESTARTS,):  # a change of members also restarts other members that crash
                 is_hit = is_hit or any(node in fault.healed.get("crashed", ()) for node in symptom.nodes)
@@ -256,13 +256,13 @@ def must_outlive(history: History, node: str | None, shortage: str, *, is_segfau
     """Return whether an error of the machine is a full disk that a fault made, and that does not explain a crash."""
     if shortage.lower() != "no space left":
         return False
-    faults = (fault for fault in history.disturbances if fault.may_hit(node or ""))
+    faults = (fault for fault in history.faults_and_restarts if fault.may_hit(node or ""))
     return any(fault.params.get("must_stay_up") or (is_segfault and _fills_disk(fault)) for fault in faults)
 
 
 def born_ns(history: History, node: str, at_ns: int) -> int:
     """Return when the last fault before `at_ns` that killed a node's server started it again; 0 if there was none."""
-    kills = (fault for fault in history.disturbances if fault.has(Effect.KILLS) and fault.may_hit(node))
+    kills = (fault for fault in history.faults_and_restarts if fault.has(Effect.KILLS) and fault.may_hit(node))
     return max((fault.heal_ns or 0 for fault in kills if fault.verified and fault.inject_ns < at_ns), default=0)
 
 

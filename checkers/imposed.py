@@ -6,9 +6,9 @@ from kingslayer.history.history import FaultWindow, History
 
 
 def imposed_on(history: History) -> tuple[FaultWindow, ...]:
-    """Return `History.disturbances` without the restarts of servers that ended by themselves.
+    """Return `History.faults_and_restarts` without the restarts of servers that ended by themselves.
 
     It is for the checkers of exits and outages. A server that keeps exiting would otherwise excuse its own next exit,
     and the outage that it causes.
     """
-    return tuple(disturbance for disturbance in history.disturbances if not disturbance.is_restart)
+    return tuple(disturbance for disturbance in history.faults_and_restarts if not disturbance.is_restart)

@@ -118,7 +118,7 @@ class LifeCycles:
                 results.append(checks.passed(f"life cycle: {state}", **counts_by_f))
         why = f"these life cycles did not occur: {_listed(missed)}"
         lacks_required = self.is_required and any(cycle.state not in _OPTIONAL for cycle in missed)
-        if lacks_required and not history.disturbances:
+        if lacks_required and not history.faults_and_restarts:
             results.append(checks.not_checked(self.name, why, Cause.TOO_FEW_OPERATIONS))
         elif missed:
             results.append(checks.gap(self.name, why))

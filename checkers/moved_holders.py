@@ -54,7 +54,7 @@ class MovedHolders:
     def _only_leader_grants(self) -> bool:
         """Return whether, before any fault, one node made all grants, and each other one sent its clients away."""
         history = self._history
-        healthy_until_ns = history.disturbances[0].inject_ns if history.disturbances else NEVER_COMPLETES
+        healthy_until_ns = history.faults_and_restarts[0].inject_ns if history.faults_and_restarts else NEVER_COMPLETES
         takes = [take for take in history.operations(roles.TAKES) if take.events[-1].time < healthy_until_ns]
         granting = {take.invocation.node for take in takes if take.answer}
         redirecting = {take.invocation.node for take in takes if take.events[-1].failure == Failure.NOT_LEADER}

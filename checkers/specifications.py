@@ -127,7 +127,7 @@ class AllowedDelays:
 
     def __init__(self, history: History, grants: Iterable[RecordedOperation]) -> None:
         self.quiet = QuietPeriods(history)
-        self._faults = history.disturbances
+        self._faults = history.faults_and_restarts
         self._timeline = freedoms_of(history).timeline
         self._grants: dict[str | None, list[RecordedOperation]] = defaultdict(list)
         for grant in sorted(grants, key=BEGIN):

@@ -116,7 +116,7 @@ class ExclusiveLeader:
         Here a reign spans any silence, unless a fault stopped the node. The node may have stepped down in that silence,
         so these overlaps only raise a doubt.
         """
-        faults = history.disturbances
+        faults = history.faults_and_restarts
         stops = [fault for fault in faults if fault.has(Effect.PAUSES) or fault.has(Effect.RESTARTS)]
 
         def kept_running(earlier: Status, later: Status) -> bool:
@@ -145,7 +145,7 @@ class ExclusiveLeader:
         seen = self._describe(first, other, begin_ns, end_ns)
         if not self._is_long(*longest_unstalled_part(history, begin_ns, end_ns)):
             return Symptom(seen, doubt="a machine stalled meanwhile", cause=Cause.TOO_SLOW)
-        for fault in history.disturbances:
+        for fault in history.faults_and_restarts:
             if fault.has(Effect.SKEWS_CLOCKS) and _hits(fault, nodes, begin_ns, end_ns):
                 return Symptom(seen, doubt=f"fault {fault.fault} had changed the clock of one of them")
 

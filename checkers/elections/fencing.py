@@ -112,7 +112,9 @@ def _in_log(history: History, fault: FaultWindow, work: Sequence[Work]) -> Findi
         return None
 
     woken_ns = fault.heal_ns or 0
-    next_fault_ns = min((other.inject_ns for other in history.disturbances if other.inject_ns > woken_ns), default=None)
+    next_fault_ns = min(
+        (other.inject_ns for other in history.faults_and_restarts if other.inject_ns > woken_ns), default=None
+    )
     until_ns = min(next_fault_ns or NEVER_COMPLETES, woken_ns + TURN_NS_MAX)
     afterwards = [action for action in work if woken_ns < action.end_ns < until_ns]
     late = next((action for action in afterwards if fault.may_hit(action.node)), None)

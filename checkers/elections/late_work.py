@@ -134,7 +134,7 @@ def time_to_notice_ns(history: History, work: Sequence[Work], begin_ns: int) -> 
     """Return how long an old leader may need to notice its loss from a moment on, after the faults before it."""
     recent_ns = begin_ns - TURN_NS_MAX
     needs_ns = []
-    for fault in history.disturbances:
+    for fault in history.faults_and_restarts:
         if fault.inject_ns < begin_ns and recent_ns < (fault.end_ns or NEVER_COMPLETES):
             needs_ns.append(_notice_ns(fault, work))
 
@@ -157,7 +157,7 @@ def _notice_ns(fault: FaultWindow, work: Sequence[Work]) -> int:
 
 def steady_periods(history: History) -> Iterator[tuple[int, int]]:
     """Yield the periods in which nothing happens that could cause a further takeover."""
-    faults = [fault for fault in history.disturbances if fault.kind not in OF_LOAD]
+    faults = [fault for fault in history.faults_and_restarts if fault.kind not in OF_LOAD]
     edges_ns = {0, NEVER_COMPLETES, *(end.begin_ns for end in exits_in(history))}
     edges_ns.update(time_ns or NEVER_COMPLETES for fault in faults for time_ns in (fault.inject_ns, fault.heal_ns))
 

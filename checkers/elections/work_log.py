@@ -216,7 +216,7 @@ def disturbances_in(history: History, takeover_s: float) -> list[Disturbance]:
     """Return everything that may disturb a node, in the order in which it began. `takeover_s` is 0 if unknown."""
     disturbances = exits_in(history)
     disturbances += [Disturbance(stall.begin_ns, stall.end_ns, None) for stall in stalls(history)]
-    for fault in history.disturbances:
+    for fault in history.faults_and_restarts:
         if fault.kind in OF_LOAD:
             continue
         is_pause = fault.kind in ("pause", "query-pause") and fault.has(Effect.PAUSES) and not fault.store

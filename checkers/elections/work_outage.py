@@ -78,7 +78,7 @@ class WorkGoesOn:
 
     def _healthy_periods(self, history: History) -> Iterator[tuple[int, int]]:
         """Yield the times between the first fault and the last phase in which a new leader was possible."""
-        faults = [fault for fault in history.disturbances if fault.kind not in OF_LOAD]
+        faults = [fault for fault in history.faults_and_restarts if fault.kind not in OF_LOAD]
         ends = (op.time for op in history.non_client_events if op.process == RUN and op.f in (FINAL, END))
         last_ns = min(ends, default=history.events[-1].time)
         edges_ns = {ns for fault in faults for ns in (fault.inject_ns, fault.active_ns, fault.heal_ns, fault.end_ns)}
@@ -144,7 +144,7 @@ def _interrupts_steady_work(history: History, work: Sequence[Work], gap: tuple[i
     after = [action for action in work if action.end_ns >= gap[1]][:2]
     is_frequent = all(len(pair) > 1 and pair[1].end_ns - pair[0].end_ns <= TURN_NS_MAX for pair in (before, after))
     return is_frequent and any(
-        abs(fault.inject_ns - before[-1].end_ns) <= TURN_NS_MAX for fault in history.disturbances
+        abs(fault.inject_ns - before[-1].end_ns) <= TURN_NS_MAX for fault in history.faults_and_restarts
     )
 
 

@@ -38,7 +38,7 @@ class NoErrors:
 
     def check(self, history: History) -> Verdict:
         """Return the first error of each operation."""
-        first_fault_ns = min((fault.inject_ns for fault in history.disturbances), default=NEVER_COMPLETES)
+        first_fault_ns = min((fault.inject_ns for fault in history.faults_and_restarts), default=NEVER_COMPLETES)
         disturbed = disturbed_rows(history)
         is_clients_mistake = mistakes(history)
         serving = set()
@@ -66,10 +66,12 @@ class NoErrors:
 
 def disturbed_periods(history: History) -> list[tuple[int, int]]:
     """Return when each fault, stall or election began, and when its effects were over."""
-    periods = [(fault.inject_ns, (fault.end_ns or NEVER_COMPLETES) + AFTER_FAULT_NS) for fault in history.disturbances]
+    periods = [
+        (fault.inject_ns, (fault.end_ns or NEVER_COMPLETES) + AFTER_FAULT_NS) for fault in history.faults_and_restarts
+    ]
     periods += [(stall.begin_ns, stall.end_ns + RECOVERY_NS) for stall in stalls(history)]
     periods += [(time_ns - RECOVERY_NS, time_ns + RECOVERY_NS) for time_ns in new_terms(history)]
-    if history.disturbances:  # a scenario pauses the leader just before the history begins
+    if history.faults_and_restarts:  # a scenario pauses the leader just before the history begins
         periods.append((0, RECOVERY_NS))
     return periods
 

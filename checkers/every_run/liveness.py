@@ -191,7 +191,7 @@ class Liveness:
             return "it may have waited for other clients"
 
         # A probe repeats the calls that once worked, but not their times. Keys and grants differ in their digits.
-        healthy_until_ns = min((fault.inject_ns for fault in history.disturbances), default=begin.time)
+        healthy_until_ns = min((fault.inject_ns for fault in history.faults_and_restarts), default=begin.time)
         earlier = (op.events[-1] for op in history.operations([f]) if op.events[-1].time < healthy_until_ns)
         usual = {
             _NUMBERED.sub("", end.error) for end in earlier if end.error and failure_of(end) is not Failure.TIMEOUT
@@ -331,7 +331,7 @@ def _why_unhealthy(history: History, begin: Op) -> str:
 
 def _why_no_baseline(history: History, begin: Op, f: str) -> str:
     """Return why an operation is not known to work on the healthy cluster; empty if it is."""
-    first_fault_ns = min((fault.inject_ns for fault in history.disturbances), default=math.inf)
+    first_fault_ns = min((fault.inject_ns for fault in history.faults_and_restarts), default=math.inf)
     before_faults = list(takewhile(lambda op: op.begin_ns < first_fault_ns, history.operations((f,))))
     if not any(op.answer for op in before_faults):
         return (
@@ -342,5 +342,5 @@ def _why_no_baseline(history: History, begin: Op, f: str) -> str:
     timeouts = sum(op.completion is not None and op.completion.error == TIMED_OUT for op in before_faults)
     # If most tries timed out even on the healthy cluster, later timeouts prove nothing, unless the last phase had
     # easier conditions.
-    is_overloaded = history.disturbances and 2 * timeouts > len(before_faults) and _is_under_load(begin)
+    is_overloaded = history.faults_and_restarts and 2 * timeouts > len(before_faults) and _is_under_load(begin)
     return "it timed out before the faults, too; the machine may be overloaded" if is_overloaded else ""

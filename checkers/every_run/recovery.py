@@ -128,7 +128,7 @@ def _readiness(history: History) -> tuple[dict[str, Op], dict[str, Op]]:
 
     For a spare, its first successful `ready` counts, whenever that was.
     """
-    first_ns = min((fault.inject_ns for fault in history.disturbances), default=None)
+    first_ns = min((fault.inject_ns for fault in history.faults_and_restarts), default=None)
     roster = history.roster.at(first_ns - 1) if first_ns else None
     spares = roster.nodes.keys() - roster.members if roster else ()
     served: dict[str, Op] = {}

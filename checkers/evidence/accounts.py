@@ -76,7 +76,8 @@ class Accounts:
         made_ns = min(found.state.begin_ns, found.answer.begin_ns)
         premise = Premise(made_ns, found.answer.events[-1].time, tuple(sorted(freedoms)))
 
-        finding = Finding("", "", events_of(found.state, found.answer), found.key, promise=promise, premise=premise)
+        events = events_of(found.state, found.answer)
+        finding = Finding(promise.name, promise.sentence, events, found.key, promise=promise, premise=premise)
         if forbidden(self._history, [finding], holds):
             return ""
         return f'"{self._freedoms.used[-1].entry}" in `without`'

@@ -236,7 +236,9 @@ class _ServingNodes:
 
     def __init__(self, history: History) -> None:
         edges_ns = (
-            time_ns for fault in history.disturbances for time_ns in (fault.inject_ns, fault.active_ns, fault.end_ns)
+            time_ns
+            for fault in history.faults_and_restarts
+            for time_ns in (fault.inject_ns, fault.active_ns, fault.end_ns)
         )
         self._edges_ns = sorted(time_ns for time_ns in edges_ns if time_ns is not None)
         self._first_answers_ns: dict[tuple[str | None, int], int] = {}

@@ -133,7 +133,7 @@ def last_before(request: RecordedOperation, operations: Iterable[RecordedOperati
 def is_rejected(request: RecordedOperation, history: History) -> bool:
     """Return whether a request got an error that no fault explains. Some services say no in that way."""
     end = request.events[-1]
-    is_before_faults = not history.disturbances or end.time < history.disturbances[0].inject_ns
+    is_before_faults = not history.faults_and_restarts or end.time < history.faults_and_restarts[0].inject_ns
     return is_before_faults and failure_of(end) in (Failure.REFUSED, Failure.ERROR)
 
 

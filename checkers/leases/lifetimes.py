@@ -235,7 +235,7 @@ class QuietPeriods:
     """
 
     def __init__(self, history: History) -> None:
-        faults = [(fault.inject_ns, _recovered_ns(history, fault)) for fault in history.disturbances]
+        faults = [(fault.inject_ns, _recovered_ns(history, fault)) for fault in history.faults_and_restarts]
         stalled = [(stall.begin_ns, stall.end_ns) for stall in stalls(history)]
         elections = [(time_ns, time_ns) for time_ns in new_terms(history)]
         disturbances = sorted([*faults, *stalled, *_slow_changes(history), *elections])

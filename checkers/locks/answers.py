@@ -106,7 +106,7 @@ class HoldAnswers:
             steps = delays.applied_to(steps, TAKE)
             answer_count += sum(step.answer != UNKNOWN for step in steps)
             initial = KeyState(changed_ns=holds[0].since_ns)
-            explain = partial(_finding, holds[0], faults=history.disturbances)
+            explain = partial(_finding, holds[0], faults=history.faults_and_restarts)
             key = SpecifiedKey(self.specification.step, initial, initial, holds, explain)
             of_rules = found[freeze(holds[0].key)]
             if finding := key.first_forbidden(history, steps, of_rules):

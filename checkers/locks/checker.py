@@ -12,7 +12,14 @@ from typing import Final
 
 from kingslayer.api.features import FULL, Features
 from kingslayer.checkers.findings import Finding, events_of, verdict_of
-from kingslayer.checkers.leases.holds import LOCKS, both_held, certain_holds, contended_requests, holds, overtaken_tokens
+from kingslayer.checkers.leases.holds import (
+    LOCKS,
+    both_held,
+    certain_holds,
+    contended_requests,
+    holds,
+    overtaken_tokens,
+)
 from kingslayer.checkers.leases.lifetimes import LeaseHold
 from kingslayer.checkers.leases.unsafe_writes import GuardedAccess, accesses, unsafe_writes
 from kingslayer.checkers.locks.hold import conflicts

@@ -70,7 +70,7 @@ class Holders:
         has_releases = any(hold.released for hold in holds)
         successions = [pair for of_key in by_key(holds) for pair in pairwise(of_key)]
         lacks_handover = has_releases and not any(self._is_handover(*pair) for pair in successions)
-        if self.needs_handover and lacks_handover and not history.disturbances:
+        if self.needs_handover and lacks_handover and not history.faults_and_restarts:
             why = (
                 "no client got what another one had given back before its time to live was over, so giving it back "
                 "may free nothing. If the service delays the next grant, say how long as lock_delay_s"
@@ -142,7 +142,9 @@ def _never_worked_after_restart(history: History, holds: Sequence[Hold]) -> Iter
     A client may notice a broken connection only by such an error. So the errors count only if some client was idle
     during a restart, and got an answer to its next request.
     """
-    restarts = [fault for fault in history.disturbances if fault.has(Effect.RESTARTS) and fault.end_ns is not None]
+    restarts = [
+        fault for fault in history.faults_and_restarts if fault.has(Effect.RESTARTS) and fault.end_ns is not None
+    ]
 
     def spans_restart(first: RecordedOperation, later: RecordedOperation) -> bool:
         hitting = (fault for fault in restarts if fault.may_hit(later.invocation.node or ""))
@@ -181,7 +183,7 @@ def _errors_before_faults(history: History) -> set[str | None]:
 
     They depend neither on a restart nor on a hold.
     """
-    first_fault_ns = min(fault.inject_ns for fault in history.disturbances)
+    first_fault_ns = min(fault.inject_ns for fault in history.faults_and_restarts)
     ends = (operation.events[-1] for operation in history.operations() if operation.invocation.f in roles.TAKES)
     counts = Counter(end.error for end in ends if end.time < first_fault_ns and failure_of(end) is Failure.ERROR)
     return {error for error, count in counts.items() if count >= TRIES_MIN}

@@ -105,7 +105,7 @@ class _FirstBounds:
     def __init__(self, members: MemberHistory, lists: _Lists) -> None:
         self._members = members
         self._lists = lists
-        self._faults = [fault for fault in members.history.disturbances if fault.has(Effect.REPLACES_NODE)]
+        self._faults = [fault for fault in members.history.faults_and_restarts if fault.has(Effect.REPLACES_NODE)]
         begins = [fault.inject_ns for fault in self._faults]
         self._since = place(members.history, min(begins)) if begins else FOREVER
         self._joins = by_name(members.joins)
@@ -160,7 +160,7 @@ class _FirstBounds:
 def _alive_until(members: MemberHistory) -> dict[str, int]:
     """Return for each node the place until which its first server certainly kept its memory."""
     history = members.history
-    restarts = [fault for fault in history.disturbances if fault.has(Effect.RESTARTS)]
+    restarts = [fault for fault in history.faults_and_restarts if fault.has(Effect.RESTARTS)]
     begins = {node: [fault.inject_ns for fault in restarts if fault.may_hit(node)] for node in members.nodes}
     return {node: place(history, min(times)) if times else FOREVER for node, times in begins.items()}
 

@@ -97,7 +97,7 @@ class TaskAnswers:
             steps = [*before(delays.applied_to(steps, "claim"), self._judged_until_ns(log))]
             answer_count += sum(step.answer != UNKNOWN for step in steps)
             new = specification.submitted(submit.end)
-            explain = partial(_finding, log, faults=history.disturbances)
+            explain = partial(_finding, log, faults=history.faults_and_restarts)
             task = SpecifiedKey(specification.step, new, new._replace(owner=NOBODY), holds, explain)
             if finding := task.first_forbidden(history, steps, of_rules[freeze(log.id)]):
                 findings.append(finding)

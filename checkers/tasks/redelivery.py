@@ -150,7 +150,7 @@ class _Audit:
         self._enter_times()
         self._empty = _last_empty_claims(history, self._tasks)
         # With wrong clocks, any deadline may have passed.
-        self._skew_s = math.inf if any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.disturbances) else 0.0
+        self._skew_s = math.inf if any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.faults_and_restarts) else 0.0
         self._waited: dict[float, bool] = {}
         self.fates = {log.id: self._fate(log) for log in self.acknowledged}
 
@@ -500,7 +500,7 @@ def _closes(history: History) -> dict[str, int]:
 
     The harness closes a client after an unknown outcome. A fault of the clients' links may hide that from the server.
     """
-    cuts = [fault for fault in history.disturbances if fault.kind == "access"]
+    cuts = [fault for fault in history.faults_and_restarts if fault.kind == "access"]
     closes = {}
     for operation in history.operations():
         if operation.invocation.f != DISCONNECT and operation.outcome != "info":

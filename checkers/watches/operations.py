@@ -136,7 +136,7 @@ def read(history: History) -> WatchHistory:
 
 def _compactions_by_faults(history: History) -> Iterator[tuple[int, int]]:
     """Yield (event index, revision) for each compaction by a fault. An unverified fault may have compacted anything."""
-    faults = {fault.fault: fault.params for fault in history.disturbances if fault.has(Effect.COMPACTS)}
+    faults = {fault.fault: fault.params for fault in history.faults_and_restarts if fault.has(Effect.COMPACTS)}
     for op in history.non_client_events if faults else ():
         if (op.f, op.type) == (INJECT, "invoke") and op.key in faults:
             yield op.index, faults[op.key].get("evidence", {}).get("compacted", sys.maxsize)

@@ -55,7 +55,7 @@ def _pieces(run: JudgedRun, accounts: Accounts) -> Iterator[Pieces]:
     """Yield the evidence for every promise. Even a promise that the service does not make may show durability."""
     for primitive in every().values():
         # Each primitive reads the history once, for all its promises. `loaded` is the function that a Code names.
-        of_run = primitive.reader.loaded(run, primitive)
+        of_run = primitive.reading.loaded(run, primitive)
         if of_run is None:
             continue
         for promise in primitive.promises:

@@ -92,8 +92,8 @@ def test_a_node_that_is_down_on_purpose_does_not_vote_for_a_successor(needs_majo
 def test_the_restart_of_a_server_that_ended_by_itself_disturbs_the_cluster_but_is_not_imposed():
     restarted = Did(RESTARTED, None, None, "ok", None, NO_CALL, 31, f"{RESTARTED}:n1", "n1")
     told = history([exit_of("n1", 7), restarted, roster(0), step(40, 0, n2=DOWN)])
-    assert [each.params.get("nodes") for each in told.disturbances] == [["n1"], None, ["n2"]]
-    assert imposed_on(told) == told.disturbances[1:]
+    assert [each.params.get("nodes") for each in told.faults_and_restarts] == [["n1"], None, ["n2"]]
+    assert imposed_on(told) == told.faults_and_restarts[1:]
 
 
 def test_only_code_that_counts_evidence_or_verifies_faults_reads_the_injected_faults_alone():

@@ -35,7 +35,7 @@ def test_the_client_code_of_a_primitive_exists(name):
 def test_the_code_of_each_promise_exists(name):
     """A wrong reference would otherwise show only for a service that makes the promise."""
     primitive = BUILT_IN[name]
-    assert callable(primitive.reader.loaded)
+    assert callable(primitive.reading.loaded)
     for promise in primitive.promises:
         assert promise.reading or promise.count, promise.name
         assert all(callable(code.loaded) for code in (*promise.rules, promise.reading) if code)

@@ -55,7 +55,7 @@ def reigns_in(history: History) -> list[Reign]:
 
 def has_restarted(history: History, node: str, begin_ns: int, end_ns: int) -> bool:
     """Return whether a fault that began in a period may have restarted a node."""
-    faults = (fault for fault in history.disturbances if fault.kind != "clock")
+    faults = (fault for fault in history.faults_and_restarts if fault.kind != "clock")
     restarts = (fault for fault in faults if fault.has(Effect.RESTARTS))
     return any(fault.may_hit(node) and begin_ns <= fault.inject_ns <= end_ns for fault in restarts)
 

@@ -59,7 +59,7 @@ class Timeline:
 
     def __init__(self, history: History) -> None:
         node_count = _node_count(history)
-        windows = filter(_may_have_struck, history.disturbances)
+        windows = filter(_may_have_struck, history.faults_and_restarts)
         self.faults = [_timed(window, node_count) for window in windows]
 
     def before(self, time_ns: int) -> list[TimedFault]:

@@ -48,7 +48,7 @@ class BuiltIn(Primitive):
         protocol: the class with the types and the contract of each operation.
         workloads: their classes by name, the main one first.
         specification: says which answers are allowed on one key.
-        reader: as in Primitive.
+        reading: as in Primitive.
         rank: its place among the primitives of a trait, from 1. A scenario prefers the first that a system has.
         further_traits: by workload, the traits that also stand for a workload other than the main one.
         is_on_request: the suite and batches leave its workloads out, unless the user names them or nothing else fits.
@@ -71,7 +71,7 @@ class BuiltIn(Primitive):
         workloads: Mapping[str, Code],
         client: ClientCode,
         specification: Code | None = None,
-        reader: Code | None = None,
+        reading: Code | None = None,
         traits: Iterable[Trait] = (),
         rank: float = math.inf,
         further_traits: Mapping[str, Sequence[Trait]] = {},
@@ -86,7 +86,7 @@ class BuiltIn(Primitive):
         super().__init__(name, operations)
         self.protocol = protocol
         self._specification = specification
-        self.reader = reader or self.reader
+        self.reading = reading or self.reading
         self.workloads = [*workloads]
         self.workload_classes = workloads
         self.client = client

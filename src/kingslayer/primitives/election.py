@@ -115,7 +115,7 @@ ELECTION: Final = BuiltIn(
     },
     protocol=Election,
     specification=HOLD_SPECIFICATION,
-    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         ELECTION_EXCLUSION,
         ELECTION_LASTS,

@@ -58,7 +58,7 @@ LEASES: Final = BuiltIn(
     },
     protocol=Leases,
     specification=HOLD_SPECIFICATION,
-    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(LEASE_LASTS, LEASE_STAYS_ENDED, LEASE_FINAL_EXPIRY),
     workloads={"lease": Code("kingslayer.workloads.holds.lease:LeaseWorkload")},
     client=ClientCode(

@@ -132,7 +132,7 @@ LOCK: Final = BuiltIn(
     },
     protocol=Lock,
     specification=HOLD_SPECIFICATION,
-    reader=Code("kingslayer.checkers.locks.evidence:read_holds"),
+    reading=Code("kingslayer.checkers.locks.evidence:read_holds"),
     promises=(
         LOCK_EXCLUSION,
         LOCK_LASTS,

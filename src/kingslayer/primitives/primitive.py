@@ -48,14 +48,14 @@ class Primitive:
 
     Attributes:
         workloads: those that test it, the main one first.
-        reader: a function that gets a judged run and this primitive. It returns what the `reading` of each promise
+        reading: a function that gets a judged run and this primitive. It returns what the `reading` of each promise
             gets, or None if the run did not use the primitive.
     """
 
     def __init__(self, name: str, operations: Mapping[str, Operation] = {}, *, extends: str = "") -> None:
         self.name = name
         self.extends = extends
-        self.reader = Code("kingslayer.checkers.evidence.pieces:read_run")
+        self.reading = Code("kingslayer.checkers.evidence.pieces:read_run")
         self.operations = dict(operations)
         self.promises: list[Promise] = []
         self.workloads: Sequence[str] = (name,)

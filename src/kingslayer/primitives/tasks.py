@@ -319,7 +319,7 @@ TASKS: Final = BuiltIn(
     protocol=Tasks,
     optional_protocol=Heartbeats,
     specification=_SPECIFICATION,
-    reader=Code("kingslayer.checkers.locks.evidence:read_tasks"),
+    reading=Code("kingslayer.checkers.locks.evidence:read_tasks"),
     promises=(
         DELIVERY,
         REDELIVERY,

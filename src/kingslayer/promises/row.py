@@ -30,7 +30,7 @@ class Promise:
         sentence: the promise, as a user would say it.
         workloads: the workloads that test it. By default those of its primitive; without a primitive, all.
         rules: what finds its violations.
-        reading: a function that gets what its primitive's reader made of a run. It yields each answer that agrees with
+        reading: a function that gets its primitive's reading of a run. It yields each answer that agrees with
             the sentence, or that contradicts it.
         needs: the facts about a service without which it does not make the promise; see facts.py.
         testable_with: what a test needs besides.

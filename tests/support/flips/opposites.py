@@ -33,7 +33,7 @@ def flips(run, criteria):
     """Yield each opposite of each answer that a run has counted."""
     history = under_contract(run.history, criteria.design)
     primitive = BUILT_IN[run.form.facet]
-    of_run = primitive.reader.loaded(JudgedRun(history, criteria.checkers(), criteria.promises), primitive)
+    of_run = primitive.reading.loaded(JudgedRun(history, criteria.checkers(), criteria.promises), primitive)
     for promise in primitive.promises:
         sentence = promise.name.partition(".")[2]
         if promise.name not in (run.summary.evidence or {}) or sentence in ABOUT_TIME:
