@@ -58,7 +58,9 @@ def lasts(holds: HoldsOfRun) -> Iterator[Reading]:
                 # A service may acknowledge the release of a hold that it does not know, and may refuse a longer time.
                 is_read_back = call.invocation.f not in roles.HOLD_ENDS
                 may_be_refused = hold.ttl_ns_of(call) > hold.ttl_ns_of(renewal) or holds.may_be_cut_off(hold, call)
-                yield Agrees(renewal, call, is_read_back=is_read_back, is_of_sentence=not may_be_refused)
+                may_be_unattached = call.invocation.f == "read" and not last_before(call, hold.seen)
+                is_of_sentence = not (may_be_refused or may_be_unattached)
+                yield Agrees(renewal, call, is_read_back=is_read_back, is_of_sentence=is_of_sentence)
         for call in hold.gone:
             if _promised_by(hold, call):
                 yield Contradicts(hold.key, hold.grant, call)

@@ -69,8 +69,9 @@ class LeasedKeys:
     Cost: O(n log n), sorting.
 
     Why it is sound: see lifetimes.py. A read is linearizable. If it shows the key, the lease existed at some moment
-    between call and reply. If it does not show the key, and began after the attach had returned, the lease had ended at
-    some moment before the reply. A lease never comes back, and its key is attached once.
+    between call and reply. If it does not show the key, and began after the attach or a read that found the key had
+    returned, the lease had ended at some moment before the reply. A lease never comes back, and its key is attached
+    once.
 
     Args:
         late_s: the service may end a lease this many seconds later than its TTL.
@@ -198,12 +199,13 @@ def _add(history: History, lease: _Lease, operation: RecordedOperation) -> None:
 
 def _add_reads(lease: _Lease) -> None:
     """Add each read of the key to the lease, as far as it proves anything about the lease."""
-    attached_ns = min((attach.end_ns for attach in lease.attached), default=None)
+    found = [read for read in lease.reads if read.events[-1].value is not None]
+    first_proof = min((operation.ret for operation in (*lease.attached, *found)), default=None)
     for read in lease.reads:
         value = read.events[-1].value
         if value is None:
             # A missing key shows the end of the lease only if the key had certainly been attached.
-            if attached_ns is not None and attached_ns < read.begin_ns:
+            if first_proof is not None and first_proof < read.invoke:
                 lease.hold.gone.append(read)
             continue
         lease.hold.seen.append(read)

@@ -61,6 +61,13 @@ ANOMALIES = [
     ),
     (
         "lost early",
+        [GRANT, ("attach", 0.2, 0.3, "?"), ("read", 1.0, 1.1, 7), ("read", 1.5, 1.6, None)],
+        [GRANT, ("attach", 0.2, 0.3, "?"), ("read", 1.0, 1.55, 7), ("read", 1.5, 1.6, None)],
+        ["1.60", "s1", 2, "0.00"],
+        4,
+    ),
+    (
+        "lost early",
         [GRANT, ATTACH, ("revoke", 1.5, 1.6, "!"), ("read", 1.5, 1.6, None)],
         [GRANT, ATTACH, ("revoke", 1.5, 9.0, "?"), ("read", 1.5, 1.6, None)],
         ["1.60", "s1", 2, "0.00"],
