@@ -19,7 +19,7 @@ from kingslayer.checkers.words import show
 from kingslayer.history.op import freeze
 from kingslayer.history.verdict import Held
 from kingslayer.primitives import tasks as promises
-from kingslayer.promises.row import Promised
+from kingslayer.promises.row import Promise, Promised
 
 _Rule = Callable[[TaskReading], Iterator[Finding]]
 
@@ -159,9 +159,14 @@ def _both_granted(log: TaskLog, first: ClaimHold, second: ClaimHold) -> str:
 def _double_claim(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> Finding:
     """Return the anomaly of a claim that was granted while the first one was valid."""
     log = reading.log
-    summary = f"{_both_granted(log, first, second)}, although the first claim had neither expired nor been given back"
-    if first.timeout_s:
-        summary += f" (a claim lasts for at least {first.timeout_s:g} s)"
+    completion = first.binding_completion
+    summary = _both_granted(log, first, second)
+    if completion and completion.begin < second.op.end:
+        summary += f", although it was either still claimed or completed: the service accepted {_report(completion)}"
+    else:
+        summary += ", although the first claim had neither expired nor been given back"
+        if first.timeout_s:
+            summary += f" (a claim lasts for at least {first.timeout_s:g} s)"
     reports = (*first.renewals, *_revival_before(first, second), *_accepted_ends(first, second))
     proof = [op for op in reports if op.begin < second.op.end]
 
@@ -170,13 +175,21 @@ def _double_claim(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> 
     if late_request := _accepted_between(reading, first, second):
         proof.append(late_request)
         summary += f"; in between, the service accepted a late `{late_request.f}` ({late_request.span})"
-        promise = promises.UNIQUE_IDS if late_request.f == "submit" else promises.FENCED_REPORTS
+        promise = _promise_against(late_request, completion, reading.promised)
 
     # The report draws this time as a bar, up to the second grant.
     until_ns = min(max(first.promised_ns, first.revived_ns), first.until_ns, second.op.end)
     held = Held(first.op.events[0].index, "has the task", first.op.end, max(first.op.end, until_ns))
     events = events_of(first.op, *proof, second.op)
     return Finding("double claim", summary, events, log.id, wrong=second.op, holds=(held,), promise=promise)
+
+
+def _promise_against(late_request: TaskOp, completion: TaskOp | None, promised: Promised) -> Promise:
+    """Return the promise that a failure, or a second submit, does not free a task."""
+    if late_request.f != "submit":
+        return promises.FENCED_REPORTS
+    is_after_completion = completion is not None and completion.end < late_request.begin
+    return promises.LASTING_IDS if is_after_completion and promises.LASTING_IDS in promised else promises.UNIQUE_IDS
 
 
 def _stale_report(log: TaskLog, first: ClaimHold, second: ClaimHold, late_report: TaskOp) -> Finding:

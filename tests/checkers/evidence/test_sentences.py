@@ -114,6 +114,19 @@ def test_a_claim_of_a_completed_task_is_one_bug():
     assert broken(NAMELESS, *done) == (["claimed after its completion"], {"final_completion"})
 
 
+@pytest.mark.parametrize(("submit_s", "promise"), [(None, "exclusion"), (1.2, "unique_ids"), (1.6, "lasting_ids")])
+def test_a_claim_that_overlaps_a_completion_is_not_said_to_meet_a_valid_claim(submit_s, promise, wording):
+    form = Form("tasks", {"complete": "token"}, keys={"ttl_s": 2, "promises": ["lasting_ids"]})
+    again = [SUBMIT._replace(begin=submit_s, end=submit_s + 0.01)] if submit_s else []
+    done = SUBMIT, claim("a", 1), report("complete", "a", 1.5), *again
+    summary, rows = judged(form, *done, claim("b", 1.4, until=1.7))
+
+    (anomaly,) = summary.anomalies
+    assert rows[f"tasks.{promise}"].state is PromiseState.BROKEN
+    wording(anomaly.summary, "complete", "a", "b")
+    assert broken(form, *done, no_task(1.7)) == NOTHING
+
+
 def test_no_claim_follows_a_late_completion_even_if_the_task_may_have_been_finished():
     done = SUBMIT, claim("a", 1), claim("b", 4), report("complete", "b", 6.5, kind="info"), report("complete", "a", 7)
     form = FORMS["queue by name"]
