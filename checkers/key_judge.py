@@ -19,6 +19,7 @@ from kingslayer.checkers.specifications import (
     after,
     before,
     first_unexplained,
+    fit_as_they_returned,
 )
 from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.history import NEVER_COMPLETES, History
@@ -66,7 +67,10 @@ class SpecifiedKey(NamedTuple, Generic[State]):
         """
         while True:
             judged = _from_next_grant(steps, since_ns) if since_ns else steps
-            wrong = first_unexplained(self.specification, self.free if since_ns else self.initial, judged)
+            initial = self.free if since_ns else self.initial
+            if fit_as_they_returned(self.specification, initial, judged):
+                return None
+            wrong = first_unexplained(self.specification, initial, judged)
             if wrong is None:
                 return None
             finding = self.explain(judged, wrong)

@@ -214,9 +214,6 @@ def first_unexplained(
     Without `repeats_unknown`, it stays open like any other request: a repeated increment would have no last state.
     """
     answered = [number for number, step in enumerate(steps) if step.answer != UNKNOWN]
-    if _fit_as_they_returned(specification, initial, [steps[number] for number in answered]):
-        return None
-
     unsent = sorted(range(len(steps)), key=lambda number: steps[number].operation.invoke, reverse=True)
     pending: dict[int, AnsweredRequest] = {}
     unknown: dict[tuple[str, int], AnsweredRequest] = {}
@@ -245,12 +242,13 @@ def first_unexplained(
     return None
 
 
-def _fit_as_they_returned(
-    specification: Specification[State], initial: State, answered: Sequence[AnsweredRequest]
-) -> bool:
-    """Return whether the order of the answers explains them. It usually does, and then no other need be tried."""
+def fit_as_they_returned(specification: Specification[State], initial: State, steps: Sequence[AnsweredRequest]) -> bool:
+    """Return whether the order of the answers explains them. It usually does, and then no search is needed.
+
+    This is not for a user's specification, which learns its evidence from all the states that the search meets.
+    """
     states = {initial}
-    for step in sorted(answered, key=lambda step: step.operation.ret):
+    for step in sorted((step for step in steps if step.answer != UNKNOWN), key=lambda step: step.operation.ret):
         states = {following for state in states for following in specification(state, step)}
     return bool(states)
 

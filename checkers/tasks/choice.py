@@ -69,7 +69,7 @@ def _returns_ns(reading: QueueReading) -> Iterator[int]:
     history = reading.history
     withdrawn = {entry.promise for entry in freedoms_of(history).contract.withdrawals}
     is_promised = promises.REDELIVERY in reading.promised and promises.REDELIVERY.name not in withdrawn
-    has_wrong_clocks = any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.faults)
+    has_wrong_clocks = any(fault.has(Effect.SKEWS_CLOCKS) for fault in history.faults_and_restarts)
     can_tell = is_promised and SHORT_TTL in reading.promised.facts and not has_wrong_clocks
     if not (can_tell and reading.tasks.unknown_open_claims):
         return

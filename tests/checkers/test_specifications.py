@@ -13,7 +13,7 @@ from kingslayer.checkers.leases.holds import LOCKS, holds
 from kingslayer.checkers.locks import specification as of_holds
 from kingslayer.checkers.locks.answers import HoldAnswers
 from kingslayer.checkers.locks.checker import MutualExclusion
-from kingslayer.checkers.specifications import NO, YES, AnsweredRequest, first_unexplained
+from kingslayer.checkers.specifications import NO, YES, AnsweredRequest, first_unexplained, fit_as_they_returned
 from kingslayer.checkers.tasks.answers import TaskAnswers
 from kingslayer.checkers.tasks.checker import Claims
 from kingslayer.checkers.tasks.ledger import Attempt, Ledger
@@ -286,6 +286,7 @@ def test_the_search_agrees_with_a_trial_of_every_order(requests):
 
     is_explained = any(map(explains, itertools.permutations(steps)))
     assert (first_unexplained(SPECIFICATION.step, of_holds.KeyState(), steps) is None) == is_explained
+    assert is_explained or not fit_as_they_returned(SPECIFICATION.step, of_holds.KeyState(), steps)
 
 
 @given(st.randoms(use_true_random=False))
