@@ -297,7 +297,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         own_promises: the sentence of each promise that the user has added, by name.
         evidence: for a cluster: [the evidence](promises.md#evidence) by promise and fault family. `none` stands for the
             time before the first fault, and `all` has the total.
-        contradictions: by promise, the answers that [contradict its sentence](promises.md#held-means-its-sentence) and
+        contradictions: by promise, the answers that [contradict its sentence](promises.md#excused-answers) and
             belong to no anomaly.
         withdrawn: by promise, the fault families under which a user's system does not make it; none if it never does.
         files: the verdict on each file; only if several were checked together.

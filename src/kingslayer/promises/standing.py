@@ -38,7 +38,7 @@ class PromiseState(StrEnum):
     BROKEN = "broken"
     """A run found an [anomaly](../anomalies/README.md) that breaks it. On the page, the label opens the proof."""
     UNKNOWN = "unknown"
-    """An answer [contradicts its sentence](#held-means-its-sentence), and is neither an anomaly nor excused."""
+    """An answer [contradicts its sentence](#excused-answers), and is neither an anomaly nor excused."""
     NOT_TESTED = "not tested"
     """No run had its situation. The line names the change that would test it."""
     WITHDRAWN = "withdrawn"
