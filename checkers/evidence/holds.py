@@ -146,7 +146,8 @@ def tokens(holds: HoldsOfRun) -> Iterator[Reading]:
         if hold.token < successor.token:
             yield Agrees(hold.grant, successor.grant)
         else:
-            yield Contradicts(hold.key, hold.grant, successor.grant, rests_on_exclusion=True)
+            allowance = Allowance.SAME_CLAIM if successor.may_reenter(hold) else None
+            yield Contradicts(hold.key, hold.grant, successor.grant, allowance, rests_on_exclusion=True)
 
 
 def release(holds: HoldsOfRun) -> Iterator[Reading]:

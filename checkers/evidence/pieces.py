@@ -45,7 +45,7 @@ class Allowance(StrEnum):
 
     LATE_REPORT = "a former worker's late report, which this queue need not ignore"
     IGNORED = "a late or second completion, which this queue may acknowledge and ignore"
-    SAME_CLAIM = "a worker that got its own unfinished claim again"
+    SAME_CLAIM = "a client that got its own unfinished claim or hold again"
     SECOND_SUBMIT = "a second submit of unknown outcome, which may have made another task"
     DEADLINE = "the task's deadline"
     CONNECTION = "a fault that may have ended the holder's connection"

@@ -153,6 +153,11 @@ class LeaseHold(Hold):
             return True
         return earlier.since_ns < self.since_ns < self.exists_until_ns(self.grant)
 
+    def may_reenter(self, previous: LeaseHold) -> bool:
+        """Return whether it may be the previous hold of its key, which a re-entrant service has granted again."""
+        has_ended = any(end.ret < self.grant.invoke for end in (*previous.released, *previous.gone))
+        return (self.process, self.token) == (previous.process, previous.token) and not has_ended
+
     def is_given_up_at(self, time_ns: int) -> bool:
         """Return whether somebody asked for its end at this very time."""
         return any(release.begin_ns == time_ns for release in self.releases)

@@ -119,14 +119,14 @@ def wrong_tokens(held: Sequence[LeaseHold]) -> list[Finding]:
 
 
 def _same_tokens(held: Sequence[LeaseHold]) -> Iterator[Finding]:
-    """Find the grants that got the token of an earlier grant."""
+    """Find the grants that got the token of an earlier grant. A holder that asks again may keep its own."""
     last_with_token: dict[int, LeaseHold] = {}
-    for hold in held:
+    for previous, hold in zip([None, *held], held, strict=False):
         if hold.token is None:
             continue
         other = last_with_token.get(hold.token)
         last_with_token[hold.token] = hold
-        if other:
+        if other and not (previous and hold.may_reenter(previous)):
             first_at, second_at = seconds(other.grant.end_ns, hold.grant.end_ns)
             summary = (
                 f"process {other.process}, at {first_at}, and process {hold.process}, at {second_at}, got the same "

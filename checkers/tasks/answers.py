@@ -148,6 +148,16 @@ def _steps_of_workers(
                 )
 
 
+def _is_kept_by_former_worker(steps: Sequence[AnsweredRequest], refusal: AnsweredRequest) -> bool:
+    """Return whether the last accepted request before a refusal was a recent heartbeat about a replaced claim."""
+    accepted = [step for step in steps if step.answer == YES and step.operation.ret < refusal.operation.ret]
+    last = max(accepted, key=lambda step: step.operation.ret, default=None)
+    if last is None or last.request != "heartbeat" or last.end_ns + last.ttl_ns < refusal.operation.begin_ns:
+        return False
+    claims = (step for step in accepted if step.request == "claim" and step.operation.ret < last.operation.invoke)
+    return any(claim.grant > last.grant for claim in claims)
+
+
 def _finding(
     log: TaskLog, steps: Sequence[AnsweredRequest], wrong: AnsweredRequest, faults: Sequence[FaultWindow]
 ) -> Finding:
@@ -172,6 +182,9 @@ def _finding(
         promise = promises.DELIVERY
         if accepted:
             promise = promises.RETRY if "fail" in accepted else promises.REDELIVERY
+        if _is_kept_by_former_worker(steps, wrong):
+            summary = f"after task {log.id} was submitted, {story}. That heartbeat was about a former claim"
+            promise = promises.FENCED_REPORTS
 
     was_claimed = log.grants[0].end <= wrong.operation.begin_ns
     made_ns = state_made_ns(steps, wrong) if was_claimed else log.submits[0].begin

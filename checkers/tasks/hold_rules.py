@@ -40,8 +40,20 @@ def overlapping_claims(reading: TaskReading) -> Iterator[Finding]:
     """Find the claims that were valid at the same time."""
     # A queue that gives one task to everybody has a quadratic number of conflicts.
     for first, second in islice(conflicts(reading.holds), MAX_REPORTED):
-        if not first.completion_before(second):  # that is for `claims_after_completion`
+        if first.completion_before(second):  # that is for `claims_after_completion`
+            continue
+        if not _was_revived_wrongly(first, second, reading.holds):
             yield _conflict(reading, first, second)
+
+
+def _was_revived_wrongly(first: ClaimHold, second: ClaimHold, holds: Sequence[ClaimHold]) -> bool:
+    """Return whether two claims overlap only by a heartbeat that a third one had made stale. That is the anomaly."""
+    if not (first.revival and first.promised_ns <= second.op.end and first.revival.end < second.op.end):
+        return False
+    others = (hold for hold in holds if hold is not first and hold is not second)
+    return any(
+        first.since_ns < hold.since_ns < first.revival.begin and first.since_ns < hold.until_ns for hold in others
+    )
 
 
 @_blames_ids
@@ -167,6 +179,8 @@ def _double_claim(reading: TaskReading, first: ClaimHold, second: ClaimHold) -> 
         summary += ", although the first claim had neither expired nor been given back"
         if first.timeout_s:
             summary += f" (a claim lasts for at least {first.timeout_s:g} s)"
+        for revival in _revival_before(first, second):
+            summary += f"; the service had renewed it by a late {_report(revival)}"
     reports = (*first.renewals, *_revival_before(first, second), *_accepted_ends(first, second))
     proof = [op for op in reports if op.begin < second.op.end]
 

@@ -127,6 +127,27 @@ def test_a_claim_that_overlaps_a_completion_is_not_said_to_meet_a_valid_claim(su
     assert broken(form, *done, no_task(1.7)) == NOTHING
 
 
+HEARTBEATS = {"complete": "token", "fail": "token", "heartbeat": "token"}
+
+
+def test_a_stale_heartbeat_is_one_bug_and_makes_no_later_claim_a_double_one():
+    form = Form("tasks", HEARTBEATS, keys={"ttl_s": 2})
+    done = SUBMIT, claim("a", 1), claim("b", 4), report("fail", "b", 4.4), claim("c", 4.6)
+    assert broken(form, *done, report("heartbeat", "a", 4.2)) == (["stale claim accepted"], {"owner_check"})
+    assert broken(form, *done, report("heartbeat", "a", 4.2, kind="fail")) == NOTHING
+
+
+@pytest.mark.parametrize(("beats_until_s", "promise"), [(40, "fenced_reports"), (6, "redelivery")])
+def test_a_task_that_a_former_workers_heartbeats_keep_away_shows_their_effect(beats_until_s, promise):
+    form = Form("tasks", HEARTBEATS | {"heartbeat": "token quiet"}, keys={"ttl_s": 2, "redelivery_s": 1})
+    beats = [report("heartbeat", "a", at) for at in range(5, beats_until_s)]
+    refusals = [no_task(at + 0.5) for at in range(5, 40)]
+    submit = SUBMIT._replace(value=SUBMIT.value | {"retries_max": 100})
+    done = submit, claim("a", 1), claim("b", 4), *beats
+    assert broken(form, *done, *refusals, claim("c", 45)) == (["task withheld"], {promise})
+    assert broken(form, *done, *refusals[:2], claim("c", 7.5)) == NOTHING
+
+
 def test_no_claim_follows_a_late_completion_even_if_the_task_may_have_been_finished():
     done = SUBMIT, claim("a", 1), claim("b", 4), report("complete", "b", 6.5, kind="info"), report("complete", "a", 7)
     form = FORMS["queue by name"]
@@ -150,6 +171,13 @@ def test_epochs_and_terms_grow_among_waiters():
     resigned = campaign(1, 11, term=2), call("resign", 1, 12)
     assert broken(ELECTION, *resigned, campaign(2, 10, term=1, until=13)) == (["term went back"], {"terms"})
     assert broken(ELECTION, *resigned, campaign(2, 0, term=1, until=13)) == NOTHING
+
+
+def test_a_holder_that_asks_again_may_keep_its_token_unless_it_has_given_the_lock_back():
+    summary, rows = judged(LOCK, acquire(1, 1, 4), refusal(2), acquire(1, 11, 4), acquire(2, 22, 5))
+    assert (summary.verdict, rows["lock.tokens"].excused) == ("valid", {Allowance.SAME_CLAIM: 1})
+    assert broken(LOCK, acquire(1, 1, 4), call("release", 1, 2), acquire(1, 11, 4)) == (["broken fencing"], {"tokens"})
+    assert broken(LOCK, acquire(1, 1, 4), acquire(2, 12, 4)) == (["broken fencing"], {"tokens"})
 
 
 def test_a_leader_is_judged_on_any_key():
