@@ -69,11 +69,11 @@ def test_a_hold_is_probed_after_the_only_client_has_stopped(tmp_path, workload):
     assert of_script.isdisjoint(operation.who for operation in operations if not is_kept(operation.invocation.key))
 
 
-@pytest.mark.parametrize("workload", ["election", "lease"])
-def test_a_stale_read_is_no_loss(tmp_path, workload):
-    """The observer asks again, and then sees the hold."""
+@pytest.mark.parametrize(("workload", "kind"), [("election", "lost early"), ("lease", "denied")])
+def test_a_stale_read_is_no_loss(tmp_path, workload, kind):
+    """The observer asks again, and then sees the hold. Its first answer was still wrong."""
     result = run(tmp_path, "StaleAfterRestart", fault(), workload=workload)
-    assert not [anomaly for anomaly in result.summary.anomalies if is_kept(anomaly.key)]
+    assert {anomaly.kind for anomaly in result.summary.anomalies if is_kept(anomaly.key)} == {kind}
     assert not [reason for reason in result.summary.reasons if "ttl_max_s" in reason]
     assert durability(result.summary) == ["passed"]
 
