@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -22,7 +23,6 @@ from kingslayer.checkers.models import Model
 from kingslayer.checkers.models.register import step_register
 from kingslayer.checkers.telling_answers import reads_after_writes
 from kingslayer.checkers.words import LINEARIZABLE, NOT_SMALLEST, after_others, not_decided
-from kingslayer.contract.freedoms import freedoms_of
 from kingslayer.history.checks import not_checked
 from kingslayer.history.history import History
 from kingslayer.history.op import INITIAL
@@ -150,17 +150,21 @@ class Linearizable:
         elif undecided:
             status = "unknown"
         undecided_reasons = self._undecided(history, undecided)
-        # A contract may allow the first anomalies, so then each key needs its proof.
-        proof_count = len(bad) if bad and freedoms_of(history).contract.withdrawals else MAX_REPORTED
-        anomalies = tuple(self._prove(history, bad[:proof_count], deadline_s)) if bad else ()
+        anomalies = self._prove(history, bad[:MAX_REPORTED], deadline_s) if bad else []
+        # A mark or a contract may cover the first anomalies, so each further key needs its proof, too.
+        for bad_key in takewhile(lambda _: self._clock() < deadline_s, bad[MAX_REPORTED:]):
+            anomalies += self._prove(history, [bad_key], min(deadline_s, self._clock() + _BLAME_TIME_S))
+        missing = [*undecided_reasons]
+        if unproven_count := len(bad) - len(anomalies):
+            missing.append(f"the time limit left {unproven_count} keys that are not linearizable unexplained")
         return Verdict(
             status=status,
-            anomalies=anomalies[:MAX_REPORTED],
-            unreported=anomalies[MAX_REPORTED:],
+            anomalies=tuple(anomalies[:MAX_REPORTED]),
+            unreported=tuple(anomalies[MAX_REPORTED:]),
             engine=" + ".join(engines),
             proved=() if bad or undecided else (LINEARIZABLE,),
-            reasons=(*_more(len(bad) - proof_count), *undecided_reasons),
-            checks=tuple(not_checked(self.name, why) for why in undecided_reasons) if bad else (),
+            reasons=(*_more(len(bad) - MAX_REPORTED), *undecided_reasons),
+            checks=tuple(not_checked(self.name, why) for why in missing) if bad else (),
             situations=reads_after_writes(history),
         )
 

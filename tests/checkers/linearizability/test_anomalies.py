@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from kingslayer.checkers import checker_for
+from kingslayer.harness.run.judge import judge
 from kingslayer.history.history import History
 from kingslayer.history.op import Op
 from kingslayer.history.verdict import Anomaly
@@ -166,6 +167,15 @@ def test_each_key_is_reported_once_and_the_first_ten_in_full(wording) -> None:
     verdict = checker_for("cas-register").check(History(numbered))
     assert [anomaly.key for anomaly in verdict.anomalies] == [f"k{key}" for key in range(1, 11)]
     wording(verdict.reasons, 3)
+
+
+def test_a_rare_kind_is_reported_although_ten_other_keys_came_first() -> None:
+    events: list[Any] = []
+    for key in range(14):
+        events += draw("w4 : [-]", "w9 :     [-]", f"r{4 if key < 13 else 7} :         [-]", key=f"k{key}").events
+    numbered = [msgspec.structs.replace(op, index=at, time=at) for at, op in enumerate(events)]
+    summary = judge(History(numbered), [checker_for("cas-register")])
+    assert {anomaly.kind for anomaly in summary.anomalies} == {"stale read", "value never written"}
 
 
 @pytest.mark.parametrize(
