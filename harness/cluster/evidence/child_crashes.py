@@ -17,6 +17,7 @@ from kingslayer.api.protocols import Node
 from kingslayer.clusters.agent.processes import OUTPUT_BYTES
 from kingslayer.harness.cluster.judging.alarm import Alarm
 from kingslayer.harness.cluster.judging.alarms import Alarms
+from kingslayer.harness.cluster.judging.fatal_signals import is_faulthandler_report
 from kingslayer.harness.cluster.judging.survival import announces_abort
 from kingslayer.history.dated_log import Arrivals, arrival_ns
 from kingslayer.units import SECOND_NS
@@ -59,7 +60,8 @@ class ChildCrashes:
 
             self._unlogged.remove(dated)
             # A panic just before an abort may be that of another process, so no declaration covers it.
-            is_declared = bool(alarm.signal) and self._alarms.may_crash(dated.crash.name)
+            names_signal = bool(alarm.signal) or is_faulthandler_report(alarm.line, dated.crash.signal)
+            is_declared = names_signal and self._alarms.may_crash(dated.crash.name)
             yield alarm._replace(child=dated.crash.name, is_bare=False, is_excused=alarm.is_excused or is_declared)
 
     async def unlogged(self, node: Node) -> list[tuple[DatedCrash, Alarm]]:
@@ -93,4 +95,6 @@ def _reports(alarm: Alarm, time_ns: int | None, dated: DatedCrash) -> bool:
         return False
     if alarm.signal:
         return alarm.signal == dated.crash.signal
+    if is_faulthandler_report(alarm.line, dated.crash.signal):
+        return True
     return dated.crash.signal == signal.SIGABRT and announces_abort(alarm.line) and not alarm.is_bare

@@ -60,6 +60,7 @@ DEFAULTS: Final = {
         r"\n# A fatal error has been detected by the Java Runtime Environment",
         rf'Exception in thread ".*" java\.\w+\.(({_JAVA_BUGS})Exception|StackOverflowError)',
         r"\nFatal Python error: ",
+        r"\n# Fatal error in .*, line \d+(\r?\n# .+)?",  # V8; the message is in the next line
     ),
     FAILED_ASSERTION: (
         r": Assertion [`'].*' failed",  # glibc and libstdc++

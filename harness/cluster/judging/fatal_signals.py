@@ -41,6 +41,12 @@ _NO_CRASH: Final = re.compile(
 """A server also logs its handlers, its probes of the CPU, and the end of a job that it has run for somebody else."""
 
 
+def is_faulthandler_report(line: str, signal: int) -> bool:
+    """Return whether Python's faulthandler says in a line that its process dies of this signal."""
+    spelling = "Aborted" if signal == Signals.SIGABRT else _SPELLINGS.get(signal)
+    return bool(spelling and re.match(rf"Fatal Python error: (?:{spelling})\b", line))
+
+
 class LoggedSignal(NamedTuple):
     """A line that reports a fatal signal, with its offset in the log."""
 

@@ -25,7 +25,7 @@ _ABORTS: Final = (
 )
 """Rust's panic is not here: it aborts only in some builds, and otherwise ends one thread."""
 _ABORT: Final = re.compile("|".join(_ABORTS))
-_OTHER_END: Final = re.compile(r"^panic: |^Fatal Python error: ")
+_OTHER_END: Final = re.compile(r"^panic: |^Fatal Python error: |^# Fatal error in ")
 _OF_THREAD: Final = re.compile(r'Exception in thread "(?!main")|: panic serving ')
 _OF_JAVA: Final = re.compile(r"\bjava\.\w+\.\w+(Exception|Error)\b")
 _IN_REPORT: Final = re.compile(

@@ -17,6 +17,7 @@ from tests.checkers.histories import NO_CALL, Did, fault, history
 
 NOW_NS = 9 * SECOND_NS
 LOGGED = b"worker 7 was terminated by signal 11\n"
+FAULTHANDLER = b'Fatal Python error: Segmentation fault\n\nCurrent thread 0x7f:\n  File "a.py", line 1 in compact\n'
 ASSERTED = b"server: wal.c:7: append: Assertion `size' failed.\n"
 
 
@@ -52,11 +53,19 @@ def test_a_silent_crash_is_an_anomaly_that_names_the_key():
     assert 'children_may_crash = ["worker"]' in anomaly.summary
 
 
-@pytest.mark.parametrize(("number", "log"), [(signal.SIGSEGV, LOGGED), (signal.SIGABRT, ASSERTED)])
+@pytest.mark.parametrize(
+    ("number", "log"), [(signal.SIGSEGV, LOGGED), (signal.SIGSEGV, FAULTHANDLER), (signal.SIGABRT, ASSERTED)]
+)
 def test_a_line_about_the_crash_stands_for_it(number, log):
     """The same line at another time is another crash."""
     assert [value["log"] for value in alarms_of(number, log)] == ["server.log"]
     assert [value["log"] for value in alarms_of(number, log, logged_s=1)] == ["server.log", KERNEL]
+
+
+def test_a_fatal_error_of_v8_is_an_alarm():
+    log = b"\n#\n# Fatal error in , line 0\n# Fatal JavaScript invalid size error 268435456\n#\n"
+    (alarm,) = Alarms(SimpleNamespace(info=SystemInfo())).find(log)
+    assert "invalid size" in alarm.line
 
 
 def test_a_panic_does_not_stand_for_a_segmentation_fault():
@@ -78,7 +87,7 @@ def test_an_alarm_that_announces_no_abort_does_not_stand_for_one(log):
     assert [value["log"] for value in alarms_of(signal.SIGABRT, log)] == ["server.log", KERNEL]
 
 
-@pytest.mark.parametrize("log", [b"", LOGGED])
+@pytest.mark.parametrize("log", [b"", LOGGED, FAULTHANDLER])
 @pytest.mark.parametrize(("names", "status"), [(["worker"], "valid"), (["w*"], "valid"), (["job"], "invalid")])
 def test_a_declared_child_may_crash(log, names, status):
     assert verdict_of(alarms_of(log=log, children_may_crash=names)).status == status
