@@ -149,8 +149,10 @@ def _system_files(config: RunConfig) -> Iterator[Path]:
         source = Path(config.system.partition("::")[0]).absolute()
     yield source
 
-    is_in_project = source.suffix != ".toml" and source.is_relative_to(Path.cwd())
-    yield from _build_below(Path.cwd() if is_in_project else source.parent)
+    is_in_project = source.is_relative_to(Path.cwd())
+    yield from _build_below(Path.cwd() if is_in_project and source.suffix != ".toml" else source.parent)
+    if is_in_project:  # the server of tests/kingslayer.toml may be an editable install of src/
+        yield from code_below(Path.cwd())
 
     words = {*WORD.findall(_COMMENT.sub("", source.read_text(errors="replace")))} if source.is_file() else ()
     for word in words:

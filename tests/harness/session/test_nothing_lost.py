@@ -111,9 +111,11 @@ def test_the_build_has_the_files_that_a_server_runs(name):
     assert seen[0] == seen[1] != seen[2]
 
 
-@pytest.mark.parametrize("name", ["server/imported.py", "absolute.jar", "option.conf", "bin/libraft.so"])
+@pytest.mark.parametrize(
+    "name", ["server/imported.py", "src/installed.py", "absolute.jar", "option.conf", "bin/libraft.so"]
+)
 def test_the_build_has_the_files_outside_the_folder_of_the_description(name):
-    """A script's neighbour, an absolute path, the value of an option, and a binary's library each change it."""
+    """The project's code, an absolute path, the value of an option, and a binary's library each change it."""
     for file in map(Path, (name, "tests/db.toml", "server/main.py", "bin/etcd")):
         file.parent.mkdir(exist_ok=True)
         file.touch()
