@@ -213,11 +213,13 @@ class Claims:
 
         The task's own timeout counts only if clients can choose it, and the server dictates none (`ttl_s`). It does not
         count in a life cycle either, which may ask for a longer one: some queues take the timeout from each claim, and
-        the other workers ask for the usual one.
+        the other workers ask for the usual one. For the same reason, only the whole protocol promises a test's task
+        more than the usual time. A claim that has asked for a time is judged by that.
         """
         if "timeouts" not in self.promised.facts or self.features.ttl_s or is_of_cycle(log.id):
             return default_s
-        return min((op.task.timeout_s for op in log.submits if op.task), default=default_s)
+        own_s = min((op.task.timeout_s for op in log.submits if op.task), default=default_s)
+        return own_s if self.features == FULL else min(own_s, default_s)
 
 
 def claim_situations(history: History, tasks: TaskHistory, *, expires: bool = True) -> dict[str, int]:

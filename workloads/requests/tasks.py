@@ -9,6 +9,7 @@ import msgspec
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Claim, Task
+from kingslayer.api.features import FULL
 from kingslayer.history.op import AGAIN, Call
 from kingslayer.workloads.requests.base import Answer, Memory, Requests, Sent
 from kingslayer.workloads.tasks.client import naming
@@ -31,7 +32,7 @@ class TaskRequests(Requests):
 
     def claim(self, worker: str, capabilities: Sequence[str] = (), task: str | None = None) -> Answer:
         """Claim this task, or any. The answer's value is a Claim."""
-        asked = {"worker": worker, "capabilities": [*capabilities]}
+        asked = {"worker": worker, "capabilities": [*capabilities]} | self._timeout_for(task)
         return self._claimed(self._send("claim", task and self._submitted(task), asked))
 
     def complete(self, claim: Claim, result: Any = None) -> Answer:
@@ -62,6 +63,13 @@ class TaskRequests(Requests):
         """Take a task away from the worker with this claim."""
         asked = naming(claim) | {"to": worker, "capabilities": [*capabilities]}
         return self._claimed(self._send("steal", claim.task, asked))
+
+    def _timeout_for(self, name: str | None) -> dict[str, float]:
+        """Return the shortest timeout of the test's tasks that a claim may get. Some queues take it from the claim."""
+        features = self._memory.features
+        timeouts_s = [task.timeout_s for task in self._memory.tasks.values() if name in (None, task.id)]
+        may_ask = features != FULL and "timeouts" in features and not features.ttl_s
+        return {"timeout_s": features.allowed_ttl_s(min(timeouts_s))} if may_ask and timeouts_s else {}
 
     def _submitted(self, task: str) -> str:
         if task not in self._memory.names:

@@ -148,6 +148,13 @@ def test_a_task_that_a_former_workers_heartbeats_keep_away_shows_their_effect(be
     assert broken(form, *done, *refusals[:2], claim("c", 7.5)) == NOTHING
 
 
+@pytest.mark.parametrize(("asked", "found"), [({}, []), ({"timeout_s": 60}, ["double claim"])])
+def test_a_claim_is_judged_by_the_time_that_it_has_asked_for(asked, found):
+    submit = SUBMIT._replace(value=SUBMIT.value | {"timeout_s": 60})
+    first = claim("a", 1)._replace(value={"worker": "a"} | asked)
+    assert broken(FORMS["queue with receipts"], submit, first, claim("b", 9))[0] == found
+
+
 def test_no_claim_follows_a_late_completion_even_if_the_task_may_have_been_finished():
     done = SUBMIT, claim("a", 1), claim("b", 4), report("complete", "b", 6.5, kind="info"), report("complete", "a", 7)
     form = FORMS["queue by name"]
