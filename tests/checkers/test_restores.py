@@ -13,9 +13,14 @@ from kingslayer.history.checks import CheckResult
 from tests.checkers.histories import NEVER, NO_CALL, Did, history, status
 
 
-def restore(begin, end, kind="ok"):
-    value = {"nodes": ["n1"], "text": "the data goes back"}
+def restore(begin, end, kind="ok", **named):
+    value = {"nodes": ["n1"], "text": "the data goes back", **named}
     return Did("step", "restoring", value, kind, value, begin, end, "test")
+
+
+def backup(begin, end):
+    value = {"nodes": ["n1"], "text": "a backup is taken", "backup": 1}
+    return Did("step", "backing_up", value, "ok", value, begin, end, "test")
 
 
 def write(value, at, end=None, kind="ok", f="write"):
@@ -36,6 +41,10 @@ def judged(parts, model="cas-register", **arguments):
 
 BEFORE = [write(1, 1), cas(1, 2, 2), write(3, 3), read(3, 4)]
 RESTORE = restore(10, 20)
+
+
+def another_key_is_back(value=1, f="write"):
+    return [part._replace(key="y") for part in (write(1, 0.1, f=f), read(value, 28), read(value, 48))]
 
 
 @pytest.mark.parametrize(
@@ -59,7 +68,7 @@ RESTORE = restore(10, 20)
     ],
 )
 def test_a_register_may_begin_an_era_with_any_one_of_its_old_values(valid, invalid):
-    assert judged([*BEFORE, RESTORE, *valid]).verdict == "valid"
+    assert judged([*BEFORE, RESTORE, *valid, *another_key_is_back()]).verdict == "valid"
     assert judged([*BEFORE, RESTORE, *invalid]).verdict == "invalid"
 
 
@@ -79,7 +88,30 @@ def test_a_list_may_begin_an_era_without_its_newer_elements(model, f, valid, inv
     before = [write(1, 1, f=f), write(2, 2, f=f), read([1, 2], 3), RESTORE]
     for steps, verdict in ((valid, "valid"), (invalid, "invalid")):
         after = [read(step, at) if type(step) is list else write(step, at, f=f) for at, step in enumerate(steps, 21)]
-        assert judged([*before, *after], model).verdict == verdict
+        assert judged([*before, *after, *another_key_is_back([1], f)], model).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("model", "f", "found"), [("cas-register", "write", None), ("append", "append", []), ("set", "add", [])]
+)
+def test_a_restore_that_brings_nothing_back_is_never_valid(model, f, found):
+    parts = [write(1, 1, f=f), backup(5, 6), read(found, 21), read(found, 22)]
+    assert judged([*parts, RESTORE], model).verdict == "unknown"
+    assert judged([*parts, restore(10, 20, backup=1)], model).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("model", "f", "valid", "invalid"),
+    [
+        ("cas-register", "write", [2, 3, 4], [None, 1]),
+        ("append", "append", [[1, 2], [1, 2, 3]], [[1], [2]]),
+        ("set", "add", [[1, 2], [1, 2, 3]], [[1], [2, 3]]),
+    ],
+)
+def test_a_named_backup_has_all_that_was_acknowledged_before_it_began(model, f, valid, invalid):
+    parts = [*(write(number, number, f=f) for number in (1, 2, 3, 4)), backup(3.2, 3.8), restore(10, 20, backup=1)]
+    assert {judged([*parts, read(found, 21)], model).verdict for found in valid} == {"valid"}
+    assert {judged([*parts, read(found, 21)], model).verdict for found in invalid} == {"invalid"}
 
 
 def test_the_proof_of_a_later_anomaly_has_the_events_of_the_whole_history():
@@ -158,6 +190,14 @@ def served(steps, goes_back_at=NEVER, backup_at=0):
 def test_a_correct_restore_under_load_is_never_accused(steps, goes_back_at, backup_at, margin):
     declared = restore(9.5 + goes_back_at - margin, 9.5 + goes_back_at + margin)
     assert not judged([declared, *served(steps, goes_back_at, backup_at)]).anomalies
+
+
+@given(STEPS, st.integers(0, 11), st.integers(1, 11), st.sampled_from([0.05, 2]))
+def test_a_correct_restore_of_a_named_backup_is_never_accused(steps, backup_at, later, margin):
+    goes_back_at = backup_at + later
+    taken = backup(9.4 + backup_at - margin, 9.6 + backup_at)
+    declared = restore(9.45 + goes_back_at, 9.5 + goes_back_at + margin, backup=1)
+    assert not judged([taken, declared, *served(steps, goes_back_at, backup_at)]).anomalies
 
 
 @given(STEPS, st.sampled_from([0, 50]), st.sampled_from([None, 7]))

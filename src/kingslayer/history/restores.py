@@ -10,6 +10,10 @@ from kingslayer.history.op import STEP, TEST, Op
 
 RESTORING: Final = "restoring"
 """The key of the step in which the data goes back."""
+BACKING_UP: Final = "backing_up"
+"""The key of the step in which a backup is taken."""
+BACKUP: Final = "backup"
+"""The field of both steps that has the number of the backup. A restore may name none."""
 
 
 class Restore(NamedTuple):
@@ -43,6 +47,15 @@ def restores_in(non_client_events: Iterable[Op]) -> list[Restore]:
             restores.append(Restore(begun, op))
             begun = None
     return [*restores, Restore(begun, None)] if begun else restores
+
+
+def backup_of(restore: Restore, non_client_events: Iterable[Op]) -> Op | None:
+    """Return the event at which the backup of a finished restore began; None if the restore names none."""
+    number = restore.done.value.get(BACKUP) if restore.done else None
+    begins = (
+        op for op in non_client_events if (op.process, op.f, op.key, op.type) == (TEST, STEP, BACKING_UP, "invoke")
+    )
+    return next((op for op in begins if op.value[BACKUP] == number), None)
 
 
 def eras_between(restores: Sequence[Restore]) -> list[Era]:
