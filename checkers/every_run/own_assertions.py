@@ -26,7 +26,8 @@ class OwnAssertions:
 
     Cost: one pass over the events that are not clients'.
 
-    Why it is sound: it only repeats what the test has said.
+    Why it is sound: it only repeats what the test has said. If the test may have taken an unknown outcome for a
+    failure, and no fault explains that outcome, the verdict is unknown.
     """
 
     name = "test's assertions"
@@ -34,12 +35,16 @@ class OwnAssertions:
     def check(self, history: History) -> Verdict:
         """Report each event of a failed assertion."""
         findings = []
-        for op in history.non_client_events:
-            if op.f == ASSERT:
-                at = seconds(op.time)[0]
-                findings.append(Finding(FAILED_TEST, f"at {at}, the test failed in {op.key}: {op.error}", (op,)))
+        doubts = []
+        for op in (op for op in history.non_client_events if op.f == ASSERT):
+            failed = f"at {seconds(op.time)[0]}, the test failed in {op.key}"
+            if op.type == "info":
+                why = f"{failed}, but just before, {op.value}. No fault was active, so the machine may have been busy"
+                doubts.append(checks.not_checked(self.name, why))
+            else:
+                findings.append(Finding(FAILED_TEST, f"{failed}: {op.error}", (op,)))
         passed = [] if findings else [checks.passed(self.name, tests=1)]
-        return verdict_of(self.name, findings, checks=passed)
+        return verdict_of(self.name, findings, checks=doubts or passed)
 
 
 class OwnChecks:

@@ -23,13 +23,14 @@ def test_16028_the_revision_does_not_go_back_in_a_restore(experiment, flags):
     with experiment("register") as run:
         client = run.client("n1")
         assert client.write("x", "in the backup")
-        run.shell("n1", "./etcdctl snapshot save backup.db")
+        with run.backing_up() as backup:
+            run.shell("n1", "./etcdctl snapshot save backup.db")
         run.copy("n1", "backup.db", to=run.others("n1"))
         for number in range(300):
             client.write("x", number)
         before = revision(run, "n1")
 
-        with run.restoring():
+        with run.restoring(backup):
             run.down(*run.nodes)
             restore(run, flags)
             run.up(*run.nodes)

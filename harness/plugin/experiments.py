@@ -28,6 +28,7 @@ from kingslayer.harness.plugin.raising import KnownAnomaly
 from kingslayer.harness.plugin.runs import RunWorkload, refuse_cluster_options
 from kingslayer.harness.run.own_checks import Check, read_checks
 from kingslayer.harness.run.signals.interrupt import require_plain_caller
+from kingslayer.history.causes import Cause
 from kingslayer.options.config import RunConfig
 from kingslayer.workloads.scripts.options import CYCLES
 
@@ -36,6 +37,8 @@ LIGHT_LOAD: Final = {"rate": 30, "concurrency": 6}
 LEAST_S: Final = 1.0
 """The load runs at least this long, even if the block is shorter."""
 _OF_PLANS: Final = ("nemesis", "schedule", "time_limit", "interval", "beside", "exact")
+_OF_SILENCE: Final = (Cause.NOT_RECOVERED, Cause.TOO_FEW_OPERATIONS)
+"""A run has no verdict for these causes if its cluster does not serve."""
 
 
 class RunExperiment(RunWorkload):
@@ -166,7 +169,8 @@ class RunExperiment(RunWorkload):
 
         if ending_of(error) is Ending.STOPPED:
             self._raise_stop(verdict, error, is_new_anomaly=is_new_anomaly)
-        if is_new_anomaly or (is_skip(error) and isinstance(verdict, AnomalyFound)):
+        outranks_skip = isinstance(verdict, AnomalyFound) or verdict.cause in _OF_SILENCE
+        if is_new_anomaly or (is_skip(error) and outranks_skip):
             raise verdict from error
         # The first line is the kind of the anomaly, for pytest's summary. That shows the test's exception here.
         error.add_note("\n" + str(verdict).partition("\n")[2])

@@ -137,6 +137,7 @@ class Worker:
     Attributes:
         deadline_ns: when the present operation is cancelled; 0 while there is none.
         timeout_ns: the timeout for future operations.
+        open_s: the timeout for opening a client, unless that of an operation is longer.
         listener: called after each operation.
         must_reconnect: it goes on as a new client before its next operation.
         address_of: returns a node's address. A client whose node has moved is replaced before its next operation.
@@ -161,7 +162,7 @@ class Worker:
         self._recorder = recorder
         self.timeout_ns = None if timeout_s is None else int(timeout_s * SECOND_NS)
         self.listener: Listener | None = None
-        self._open_s = OPEN_MIN_S
+        self.open_s = OPEN_MIN_S
         self._client: Client | None = None
         self._task: asyncio.Task[Any] | None = None
         self._cancellations = 0
@@ -301,7 +302,7 @@ class Worker:
                 await limited(CLOSE_S, client.close)
         else:
             # The timeout for reconnecting follows from the duration of this first connection.
-            self._open_s = max(OPEN_MIN_S, OPEN_FACTOR * (self._recorder.now_ns() - begin_ns) / SECOND_NS)
+            self.open_s = max(OPEN_MIN_S, OPEN_FACTOR * (self._recorder.now_ns() - begin_ns) / SECOND_NS)
 
     async def close(self) -> None:
         """Close the client, if one is open."""
@@ -326,7 +327,7 @@ class Worker:
         # Without a Route, no failure moves the worker to another node.
         self._route = None
         self._node = node
-        self._open_s = CONNECT_S
+        self.open_s = CONNECT_S
 
     @property
     def node(self) -> str:
@@ -383,7 +384,7 @@ class Worker:
         client = self._new_client()
         self._client = client
         reason: BaseException | None = None
-        self._set_deadline("open", self._recorder.now_ns(), self._open_s)
+        self._set_deadline("open", self._recorder.now_ns(), self.open_s)
         try:
             await contained(client.open)
         except (Exception, asyncio.CancelledError) as raised:  # a client may fail to connect with any error
@@ -558,6 +559,16 @@ class Drive:
         self._timeout_ns = int(timeout_s * SECOND_NS)
         for worker in self._clients:
             worker.timeout_ns = self._timeout_ns
+
+    @property
+    def open_s(self) -> float:
+        """The longest time that one of the clients may take to open."""
+        return max(worker.open_s for worker in self._clients)
+
+    def set_open_timeout(self, open_s: float) -> None:
+        """Set the timeout for opening a client."""
+        for worker in self._clients:
+            worker.open_s = open_s
 
     def last_phase(self, final: Generator, usual_s: float, bound_s: float) -> LastPhase:
         """Begin the last phase, and return the clients' final operations with their time limit.

@@ -28,6 +28,6 @@ def test_hypothesis_finds_the_deliberate_bug_and_shrinks_it(pytester):
     result.assert_outcomes(failed=1)
 
     steps = [line for line in result.outlines if line.startswith("E") and " state." in line and "teardown" not in line]
-    assert "double grant" in result.stdout.str()
+    assert "lock.exclusion" in result.stdout.str()
     assert 1 <= len(steps) <= 3
     assert any("set_clock" in step for step in steps)

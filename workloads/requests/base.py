@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, Final, NamedTuple, Protocol
 
 from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Task
 from kingslayer.api.features import Features
 from kingslayer.history.op import HOLDER, Call, EventType
 from kingslayer.workloads.workload import Workload
+
+CLOSED_LIBRARY: Final = (AttributeError, TypeError)
+"""A test's own client may raise these after the test has closed it. Before that, they show a mistake in its code."""
 
 
 @dataclass(frozen=True)
@@ -49,6 +53,15 @@ class Answer:
         return f"<{self.outcome}: {self.error or repr(self._value)}>"
 
 
+def is_answered(answer: Answer) -> bool:
+    """Return whether the service has said yes or no."""
+    return answer.outcome == "ok" or answer.refused
+
+
+UntilAnswered = Callable[[Callable[[], Answer], Callable[[Answer], bool]], Answer]
+"""Sends a request again and again for a short time, until the second function accepts its answer."""
+
+
 class Sent(NamedTuple):
     """A call that has ended.
 
@@ -82,15 +95,23 @@ class Channel(Protocol):
     """One recorded client at one node. After an unknown outcome, it goes on as a new process.
 
     Attributes:
-        is_own_library: the test has brought the client, which may store its keys elsewhere than the system's client.
+        through: the client that the test has brought; None for the system's.
     """
 
     node: str
-    is_own_library: bool
+    through: object
+
+    @property
+    def is_own_library(self) -> bool:
+        """Whether the test has brought the client, which may store its keys elsewhere than the system's client."""
 
     @property
     def process(self) -> int:
         """The process of its next call."""
+
+    @property
+    def moment(self) -> int:
+        """How many faults, heals and operator's steps have begun."""
 
     def send(self, call: Call, holder: int | None = None) -> Sent:
         """Perform and record a call. `holder` is the process that got the grant which the call is about."""
@@ -122,6 +143,8 @@ class Memory:
         has_one_key: the service may have only one lock or election, which the test must share with the load.
         names: maps the test's own keys to those of the history.
         tasks: those that the test has submitted and not completed, by their ids.
+        library_keys: the keys that the test has used through a client of its own, each with that client.
+        library_reads: for those of them whose last request was an answered read, the `Channel.moment` of that read.
     """
 
     workload: Workload
@@ -131,6 +154,8 @@ class Memory:
     grants: list[Granted] = field(default_factory=list)
     names: dict[Any, str] = field(default_factory=dict)
     tasks: dict[str, Task] = field(default_factory=dict)
+    library_keys: dict[Any, Channel] = field(default_factory=dict)
+    library_reads: dict[Any, int] = field(default_factory=dict)
 
 
 class Requests:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -13,7 +15,7 @@ from kingslayer.workloads.data.keyspace import ALL, KEYS, KeyspaceWorkload
 from kingslayer.workloads.data.log import LogWorkload
 from kingslayer.workloads.data.register import RegisterWorkload
 from kingslayer.workloads.data.transactions import TxnAppendWorkload
-from kingslayer.workloads.requests.base import Answer, Requests
+from kingslayer.workloads.requests.base import CLOSED_LIBRARY, Answer, Memory, Requests, UntilAnswered, is_answered
 from kingslayer.workloads.workload import LAST
 
 OWN_NUMBERS_MIN: Final = 1_000_000
@@ -26,12 +28,17 @@ class _OnOwnKeys(Requests):
     def read(self, key: Any) -> Answer:
         """Read a key."""
         sent = self._send("read", key if self._is_of_load(key) else self._own(key))
+        if sent.outcome == "ok" and self._channel.is_own_library:
+            self._memory.library_reads[key] = self._channel.moment
         return sent.answer(sent.recorded)
 
     def _own(self, key: Any) -> Any:
         workload = self._memory.workload
         assert isinstance(workload, RegisterWorkload)
         workload.add_own_key(self._free(key), is_read_at_end=not self._channel.is_own_library)
+        if self._channel.is_own_library:
+            self._memory.library_keys[key] = self._channel
+            self._memory.library_reads.pop(key, None)
         return key
 
 
@@ -148,7 +155,7 @@ class QueueRequests(Requests):
     def dequeue(self) -> Answer:
         """Take a value. This client acknowledges it before its next request."""
         sent = self._send("dequeue")
-        return sent.answer(sent.recorded)
+        return self._remember(sent, sent.recorded, None)
 
 
 class LogRequests(Requests):
@@ -187,6 +194,15 @@ class MembershipRequests(Requests):
     def _ask(self, f: str) -> Answer:
         sent = self._send(f)
         return sent.answer(sent.returned)
+
+
+def read_library_keys(memory: Memory, until: UntilAnswered) -> None:
+    """Read each key that the workload's last reads leave out, through the client with which the test has used it."""
+    for key, channel in [*memory.library_keys.items()]:
+        is_just_read = memory.library_reads.get(key) == channel.moment
+        if hasattr(channel.through, "read") and not is_just_read:
+            with suppress(*CLOSED_LIBRARY):
+                until(partial(_OnOwnKeys(channel, memory).read, key), is_answered)
 
 
 def _own_number(value: int) -> int:

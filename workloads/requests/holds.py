@@ -13,7 +13,15 @@ from kingslayer.api.errors import UsageError
 from kingslayer.api.facet_values import Grant, Leadership
 from kingslayer.history.op import AGAIN, FORMER, Call
 from kingslayer.primitives import roles
-from kingslayer.workloads.requests.base import Answer, Granted, Memory, Requests
+from kingslayer.workloads.requests.base import (
+    CLOSED_LIBRARY,
+    Answer,
+    Granted,
+    Memory,
+    Requests,
+    UntilAnswered,
+    is_answered,
+)
 from kingslayer.workloads.workload import LAST
 
 CONTESTED: Final = "after-test"
@@ -27,8 +35,13 @@ class HoldRequests(Requests):
     def _is_of_load(self, key: Any) -> bool:
         return not self._memory.has_one_key and super()._is_of_load(key)
 
-    def _take_contested(self, ttl_s: float) -> Answer:
+    def _take_as_rival(self, key: str, ttl_s: float) -> Answer:
         raise NotImplementedError
+
+    def _ask_about(self, granted: Granted, ttl_s: float, until: UntilAnswered) -> None:
+        """Ask for the key of another client's grant. If that was given back, the key may be refused for a moment."""
+        if taken := until(partial(self._take_as_rival, granted.key, ttl_s), bool if granted.is_ended else _is_sent):
+            self._ask(self._end, taken.value)
 
     def _ask(self, f: str, given: Any, ttl_s: float | None = None) -> Answer:
         """Send a request about a hold, also about one that has ended or was replaced."""
@@ -85,8 +98,8 @@ class LockRequests(HoldRequests):
         """Ask whether the grant is still valid."""
         return self._ask("is_held", grant)
 
-    def _take_contested(self, ttl_s: float) -> Answer:
-        return self._take("try_acquire" if "try_acquire" in self._memory.features else "acquire", CONTESTED, ttl_s)
+    def _take_as_rival(self, key: str, ttl_s: float) -> Answer:
+        return self._take("try_acquire" if "try_acquire" in self._memory.features else "acquire", key, ttl_s)
 
     def _take(self, f: str, key: str, ttl_s: float) -> Answer:
         allowed_s = self._memory.features.allowed_ttl_s(ttl_s)
@@ -120,8 +133,14 @@ class ElectionRequests(HoldRequests):
         sent = self._send("leader", election)
         return sent.answer(sent.returned)
 
-    def _take_contested(self, ttl_s: float) -> Answer:
-        return self.campaign(CONTESTED, f"{CONTESTED}{self._channel.process}", ttl_s)
+    def _take_as_rival(self, key: str, ttl_s: float) -> Answer:
+        return self.campaign(key, f"{CONTESTED}{self._channel.process}", ttl_s)
+
+    def _ask_about(self, granted: Granted, ttl_s: float, until: UntilAnswered) -> None:
+        if granted.is_ended or "leader" not in self._memory.features:
+            super()._ask_about(granted, ttl_s, until)
+        else:
+            until(partial(self.leader, granted.key), is_answered)
 
 
 class LeaseRequests(Requests):
@@ -165,6 +184,35 @@ class LeaseRequests(Requests):
         return str(self._granted(next(by_id, lease)).key)
 
 
+def _is_sent(answer: Answer) -> bool:
+    """Return whether a request may have reached the service. A request that waits for a hold is never refused."""
+    return answer.outcome != "fail" or answer.refused
+
+
+def ask_about_holds(memory: Memory, new_client: Callable[[], HoldRequests], ttl_s: float, until: UntilAnswered) -> None:
+    """Let a rival ask for each key of the test. Only a library of the test's own knows where it keeps its keys."""
+    latest = {granted.key: granted for granted in memory.grants}
+    for granted in latest.values():
+        channel = granted.channel
+        if not channel.is_own_library:
+            with suppress(UsageError):  # the service may lack the operation that gives the key back
+                new_client()._ask_about(granted, ttl_s, until)
+        elif not granted.is_ended and hasattr(channel.through, "is_held"):
+            with suppress(UsageError, *CLOSED_LIBRARY):
+                until(partial(LockRequests(channel, memory).is_held, granted.given), is_answered)
+
+
+def ask_about_leases(memory: Memory, client: LeaseRequests, until: UntilAnswered) -> None:
+    """Read the key of each lease of the test, or renew a lease that has none."""
+    keys = {name: key for key, name in memory.names.items() if isinstance(key, str)}
+    for granted in [granted for granted in memory.grants if not granted.channel.is_own_library]:
+        with suppress(UsageError):  # the service may lack the operation
+            if granted.key in keys:
+                until(partial(client.read, keys[granted.key]), is_answered)
+            else:
+                until(partial(client.keep_alive, granted.given), is_answered)
+
+
 def end_open_holds(memory: Memory, requests: type[HoldRequests]) -> None:
     """Give back what the test still holds, as far as that works. The run's end cannot wait out a long time."""
     latest = {(granted.process, granted.key): granted for granted in memory.grants}
@@ -183,8 +231,8 @@ def compete(
 ) -> None:
     """Let one client ask for a new key while another holds it. `start` sends a request without waiting."""
     with suppress(UsageError):  # the service may lack an operation
-        if held := holder._take_contested(ttl_s):
-            answer = start(partial(rival._take_contested, ttl_s))
+        if held := holder._take_as_rival(CONTESTED, ttl_s):
+            answer = start(partial(rival._take_as_rival, CONTESTED, ttl_s))
             holder._ask(holder._end, held.value)
             if later := answer():
                 rival._ask(rival._end, later.value)

@@ -18,6 +18,8 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
+import msgspec
+
 from kingslayer.api.errors import ClusterError, ContractError, OpError, UsageError, first_of_group
 from kingslayer.api.protocols import Node
 from kingslayer.api.stores import Store
@@ -742,6 +744,9 @@ class DescribedSystem:
             if name == "version":
                 if not re.fullmatch(VERSION, value):
                     raise UsageError(f"{value!r} is not a valid version", "give it as it should replace {version}")
+                if "version" not in names_in(msgspec.to_builtins(description.server)):
+                    what = f"{description.file} would start the same program, because [server] has no {{version}}"
+                    raise UsageError(what, 'use it there, as in start = "./server-{version}"')
             elif name not in description.options:
                 known = ", ".join(("version", *description.options))
                 raise UsageError(f"{description.file} has no option {name!r}", f"choose from {known}")

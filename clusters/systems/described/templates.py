@@ -152,6 +152,6 @@ def _texts(template: Any) -> list[str]:
     """Return all strings in a nested TOML value, including the keys of its tables."""
     if isinstance(template, dict):
         template = [*template, *template.values()]
-    if isinstance(template, list):
+    if isinstance(template, list | tuple):
         return [text for item in template for text in _texts(item)]
     return [template] if isinstance(template, str) else []

@@ -25,8 +25,9 @@ from kingslayer.harness.cluster.experiment.failpoints import Injection
 from kingslayer.harness.cluster.experiment.finishing import finish
 from kingslayer.harness.cluster.experiment.loops import Wait
 from kingslayer.harness.cluster.experiment.operator import Operator, TimedOut
+from kingslayer.harness.cluster.experiment.patience import WITHIN_S
 from kingslayer.harness.cluster.experiment.pending import Pending
-from kingslayer.harness.cluster.experiment.restoring import Restoring
+from kingslayer.harness.cluster.experiment.restoring import Backup, Restoring
 from kingslayer.harness.cluster.experiment.source import ARMED_MAX, Done
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.cluster.experiment.targets import (
@@ -42,14 +43,13 @@ from kingslayer.harness.run.runner import Run
 from kingslayer.harness.run.signals.interrupt import Interrupted, unless
 from kingslayer.history.effects import GROW
 from kingslayer.history.history import UNPROVEN
-from kingslayer.history.op import ASSERT, TEST
+from kingslayer.history.op import ASSERT, TEST, EventType
 from kingslayer.history.roster import OPERATE
 from kingslayer.nemesis import family
 from kingslayer.nemesis.groups import check_machines
 from kingslayer.nemesis.own.fault import NO_PROOF
 from kingslayer.nemesis.points import ANY_SITE, PointParams
 from kingslayer.units import SECOND_NS
-from kingslayer.workloads.requests import requests_of
 from kingslayer.workloads.requests.base import Answer, Requests
 
 T = TypeVar("T")
@@ -61,8 +61,9 @@ if TYPE_CHECKING:  # with the default, a test may write a plain `Experiment`. Py
 else:
     ClientT = TypeVar("ClientT", covariant=True)
 
-WITHIN_S: Final = 30.0
 POLL_S: Final = 0.1
+ASKING_S: Final = 3.0
+"""How long one question after the block is repeated. The cluster has recovered by then."""
 LOAD_AFTER_S: Final = 1.5
 """How long the load runs after a block without load. The checkers need some of each operation for a verdict."""
 
@@ -131,7 +132,7 @@ class Experiment(Operator, Generic[ClientT]):
         self._is_failure = is_failure
         self._random = Random(f"experiment-{subject.config.seed}")  # noqa: S311 - reproducible, not secret
         self._channels = Channels(run, subject, self._wait)
-        self._memory = subject.new_memory()
+        self._patience = self._channels.patience
         self._pending: list[Pending] = []
         self._overdue: list[int] = []
         self._armed: dict[int, Injection] = {}
@@ -242,10 +243,27 @@ class Experiment(Operator, Generic[ClientT]):
         self._add_removed()
 
     @contextmanager
-    def restoring(self) -> Iterator[None]:
-        """Say that the steps in the `with` block take the data back to a backup. Before and after it, all is judged."""
+    def backing_up(self) -> Iterator[Backup]:
+        """Say that the steps in the `with` block take a backup. It must contain what was acknowledged before them."""
         __tracebackhide__ = True
-        self._wait(self._restoring.begin())
+        backup = self._wait(self._restoring.begin_backup())
+        try:
+            yield backup
+        except BaseException as error:
+            if not self._run.stop.is_set():
+                self._in_loop(self._restoring.end_backup(backup, error))
+            raise
+        self._wait(self._restoring.end_backup(backup, None))
+
+    @contextmanager
+    def restoring(self, backup: Backup | None = None) -> Iterator[None]:
+        """Say that the steps in the `with` block take the data back to a backup. Before and after it, all is judged.
+
+        Args:
+            backup: what `backing_up` gave. Without it, the run has no verdict unless a read shows restored data.
+        """
+        __tracebackhide__ = True
+        self._wait(self._restoring.begin(backup))
         try:
             yield
         except BaseException as error:
@@ -269,15 +287,13 @@ class Experiment(Operator, Generic[ClientT]):
 
         Args:
             through: your own client, as an object with those operations. They may be plain or async functions.
-            timeout_s: after this time, the outcome of a request is unknown. By default it is `op_timeout`.
+            timeout_s: after this time, the outcome of a request is unknown. By default it is 30 s. It is
+                `op_timeout` under a fault, in `eventually`, and for a request that waits for another client's hold.
         """
         __tracebackhide__ = True
         if node not in self._cluster.names:
             raise UsageError(f"there is no node {node!r}", f"choose from {', '.join(self._cluster.names)}")
-        requests = requests_of(self._subject.workload)
-        timeout_s = timeout_s or self._subject.config.op_timeout_s
-        channel = self._wait(self._channels.open(node, through, timeout_s))
-        return cast(ClientT, requests(channel, self._memory))
+        return cast(ClientT, self._wait(self._channels.new_client(node, through, timeout_s)))
 
     def start(self, request: Callable[P, Answer], /, *arguments: P.args, **named: P.kwargs) -> Pending:
         """Send a client's request without waiting for its answer: `run.start(client.acquire, "door", ttl_s=5)`."""
@@ -340,7 +356,8 @@ class Experiment(Operator, Generic[ClientT]):
 
         def attempt() -> tuple[list[T] | None, str]:
             try:
-                result = condition()
+                with self._patience.polling():
+                    result = condition()
             except AssertionError as error:
                 return None, str(error) or "a failed assertion"
             if outcome is Outcome.NOTHING:
@@ -396,7 +413,7 @@ class Experiment(Operator, Generic[ClientT]):
             if self._source.families:
                 self.wait_for_recovery()
                 self._compare_members()
-            finish(self._memory, self._last_client, self._start_early)
+            finish(self._channels.memory, self._last_client, self._start_early, self._until_answered)
             if TEST in self._cluster.traffic.stops:
                 self._cluster.traffic.stops.discard(TEST)
                 self.sleep(LOAD_AFTER_S)
@@ -414,6 +431,14 @@ class Experiment(Operator, Generic[ClientT]):
         pending = self.start(request)
         self.sleep(POLL_S)
         return pending.answer
+
+    def _until_answered(self, request: Callable[[], Answer], is_final: Callable[[Answer], bool]) -> Answer:
+        """Send a request again and again, until an answer is final or ASKING_S have passed."""
+        end_s = self.now_s + ASKING_S
+        with self._patience.polling():
+            while not is_final(answer := request()) and self.now_s < end_s:
+                self.sleep(POLL_S)
+        return answer
 
     def _last_client(self) -> Requests:
         node = self._wait(self._cluster.leader()) if self._cluster.has_status else None
@@ -554,7 +579,10 @@ class Experiment(Operator, Generic[ClientT]):
                 self._heal(number)
 
     async def _record_assertion(self, error: BaseException) -> None:
-        self._run.recorder.record(TEST, "fail", ASSERT, None, _place_of(error), None, error=first_lines(error))
+        record = self._run.recorder.record
+        doubt = "" if isinstance(error, TimedOut) else self._patience.doubt
+        outcome: EventType = "info" if doubt else "fail"
+        record(TEST, outcome, ASSERT, None, _place_of(error), doubt or None, error=first_lines(error))
 
     async def _now_ns(self) -> int:
         return self._run.recorder.now_ns()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import weakref
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -15,51 +16,79 @@ from kingslayer.api.holders import HOLDER_CLIENTS
 from kingslayer.api.protocols import Client
 from kingslayer.generator import sequence
 from kingslayer.harness.cluster.experiment.loops import Wait
+from kingslayer.harness.cluster.experiment.patience import Patience
 from kingslayer.harness.cluster.experiment.pending import OF_THIS_THREAD
 from kingslayer.harness.cluster.experiment.subject import ExperimentSubject
 from kingslayer.harness.run.runner import Run
-from kingslayer.harness.run.worker import Drive
 from kingslayer.history.op import Call, EventType
-from kingslayer.workloads.requests.base import Sent
+from kingslayer.workloads.requests import requests_of
+from kingslayer.workloads.requests.base import Requests, Sent
 
 
 class Channels:
-    """Makes the channels of one test."""
+    """Makes the channels of one test, and closes those that it has dropped."""
 
     def __init__(self, run: Run, subject: ExperimentSubject, wait: Wait) -> None:
         self.run = run
         self.subject = subject
         self.wait = wait
+        self.memory = subject.new_memory()
+        self.patience = Patience(subject)
         self.holder_clients: dict[int, dict[type, Any]] = defaultdict(dict)
         self._count = 0
+        self._open: dict[NodeChannel, weakref.ref[Requests]] = {}
 
-    async def open(self, node: str, through: object, timeout_s: float) -> NodeChannel:
-        """Return a new channel to a node. It connects at its first call."""
+    async def new_client(self, node: str, through: object, timeout_s: float | None) -> Requests:
+        """Return a new client at a node. It connects at its first call."""
+        await self._close_dropped()
+        channel = NodeChannel(self, node, through, timeout_s, self._count)
         self._count += 1
-        return NodeChannel(self, node, through, timeout_s, self._count - 1)
+        client = requests_of(self.subject.workload)(channel, self.memory)
+        self._open[channel] = weakref.ref(client)
+        return client
+
+    async def _close_dropped(self) -> None:
+        """Close the clients that the test can use no more, unless a grant may depend on their connection."""
+        holding = {granted.channel for granted in self.memory.grants if not granted.is_ended}
+        for channel in [channel for channel, client in self._open.items() if not (client() or channel in holding)]:
+            del self._open[channel]
+            await channel.close()
 
 
 class NodeChannel:
     """Implements Channel. It stays at its node, whatever that answers."""
 
-    def __init__(self, channels: Channels, node: str, through: object, timeout_s: float, number: int) -> None:
+    def __init__(self, channels: Channels, node: str, through: object, timeout_s: float | None, number: int) -> None:
         subject = channels.subject
         self.node = node
-        self.is_own_library = through is not None
+        self.through = through
         self._channels = channels
-        self._through = through
+        self._timeout_s = timeout_s
         self._mistakes: list[Exception] = []
         self._is_busy = False
         self._is_sent = asyncio.Event()
         self._returned: Any = None
         self._outcome: EventType = "fail"
-        self._drive: Drive = subject.source.drive.with_one_client(number, node, self._new_client, timeout_s)
+        self._drive = subject.source.drive.with_one_client(number, node, self._new_client, subject.config.op_timeout_s)
         self._drive.observe(self._note_outcome)
-        subject.at_end.push_async_callback(self._drive.close)
+        subject.at_end.push_async_callback(self.close)
+
+    async def close(self) -> None:
+        """Close the connection."""
+        await self._drive.close()
+
+    @property
+    def is_own_library(self) -> bool:
+        return self.through is not None
 
     @property
     def process(self) -> int:
         return cast(int, self._drive.contexts[0].process)
+
+    @property
+    def moment(self) -> int:
+        source = self._channels.subject.source
+        return 2 * source.next_number() - len(source.active)
 
     def send(self, call: Call, holder: int | None = None) -> Sent:
         if self._is_busy:
@@ -82,9 +111,14 @@ class NodeChannel:
         self._outcome = "fail"  # the listener hears nothing of a call that found no connection
         self._returned = None
         HOLDER_CLIENTS.set(self._channels.holder_clients[process if holder is None else holder])
+        patience = self._channels.patience
+        faults_before = patience.fault_count()
+        self._drive.set_timeout(self._timeout_s or patience.request_s(call.f))
+        self._drive.set_open_timeout(patience.open_s())
         await self._drive.run(sequence([call]), run.random, run.stop)
 
         context = self._drive.contexts[0]
+        patience.note(f"`{call.f}` at {self.node}", self._outcome, context.error, faults_before)
         return Sent(self._outcome, context.error, context.result, self._returned, process, context.was_answered)
 
     def _note_outcome(self, call: Call, node: str, began_ns: int, outcome: EventType) -> None:
@@ -98,7 +132,7 @@ class NodeChannel:
 
     def _new_client(self, node: str) -> Client:
         subject = self._channels.subject
-        own = cast(Facet, _OwnLibrary(self._through, self._mistakes))
+        own = cast(Facet, _OwnLibrary(self.through, self._mistakes))
         facets = [own] if self.is_own_library else subject.facets_at(node)
         overheard = [_Overheard(facet, self._note_call, self._note_result) for facet in facets]
         return subject.client_through(cast(list[Facet], overheard))

@@ -11,6 +11,7 @@ from typing import Any, Final, Self, TypeVar
 from kingslayer.api.capabilities import NodeStatus
 from kingslayer.api.errors import FaultError, ImpossibleFault, UsageError
 from kingslayer.api.fault_nodes import Command
+from kingslayer.api.member_changes import CanDismiss
 from kingslayer.harness.cluster.experiment import members_at_end
 from kingslayer.harness.cluster.experiment.hands import Hands
 from kingslayer.harness.cluster.experiment.source import Done
@@ -144,6 +145,9 @@ class Operator(ABC):
         __tracebackhide__ = True
         names = self._nodes_of("remove", nodes)
         self._require_members()
+        system = self._cluster.system
+        if runs_on and not isinstance(system, CanDismiss):
+            raise UsageError(f"{system.name} stops a server when it removes it", "leave out `runs_on`")
         self._finish_step()
         if {*self.nodes} <= {*names}:
             raise UsageError("one member must stay", f"add another one first, or keep {self.nodes[0]}")

@@ -202,7 +202,8 @@ TEST = "test"
 ASSERT = "assert"
 """Event of `test`: an assertion of an [experiment](../guides/experiment.md) failed.
 
-`key` is its line, and `error` its message.
+`key` is its line, and `error` its message. It is `info` if the test's last request had an unknown outcome without a
+fault. `value` then names that request, and the run has no verdict.
 """
 STEP = "step"
 """Event of `test`: what an experiment does by hand, such as a command on a node. It is no fault.

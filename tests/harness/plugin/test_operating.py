@@ -166,3 +166,8 @@ def test_a_scenario_changes_the_members_in_order_and_accuses_no_correct_server(t
     _, last = result.history.roster.changes[-1]
     assert len(last.serving) == 3
     assert {*result.record.config.machine_names()[3:]} <= {*last.serving}
+
+
+@pytest.mark.parametrize(("steps", "outcome"), [("", "skipped"), ('run.down("n1", "n2"); ', "failed")])
+def test_a_skip_does_not_cover_a_cluster_that_serves_no_more(pytester, steps, outcome):
+    played(pytester, f"{steps}pytest.skip()").result.assert_outcomes(**{outcome: 1})

@@ -10,6 +10,7 @@ pytestmark = pytest.mark.real
 
 OPERATED = """
 import pytest
+from kingslayer import UsageError
 
 def test_it(experiment):
     with experiment("register", spare=1) as run:
@@ -24,6 +25,8 @@ def test_it(experiment):
 
         assert run.remove("n1")
         assert run.add("n4")
+        with pytest.raises(UsageError, match="same program"):
+            run.up("n2", version="2.0")
         run.up("n2", entries=123)
         assert "123" in run.shell("n2", "cat /proc/[0-9]*/cmdline 2>/dev/null || true").split("\\0")
         run.wait_for_recovery()
@@ -37,5 +40,24 @@ def test_an_ordinary_user_replaces_the_first_node_and_restarts_the_others(backen
     (tmp_path / "test_it.py").write_text(OPERATED)
     system = ROOT / "examples/described/kingslayer.toml"
     words = ("--cluster=3", f"--cluster-system={system}", f"--cluster-backend={backend_name}", "--cluster-seed=1")
+    done = as_user(tmp_path, "pytest", "test_it.py", *words)
+    assert done.returncode == 0, done.stdout
+
+
+MOVED = """
+def test_it(experiment):
+    with experiment("register", spare=1) as run:
+        run.move("n2")
+
+def test_on_fewer_machines(experiment):
+    with experiment("register"):
+        pass
+"""
+
+
+@pytest.mark.netns
+def test_the_machines_can_be_made_again_after_a_node_has_moved(tmp_path):
+    (tmp_path / "test_it.py").write_text(MOVED)
+    words = ("--cluster=3", "--cluster-system=etcd", "--cluster-option=by_name=on", "--cluster-backend=netns")
     done = as_user(tmp_path, "pytest", "test_it.py", *words)
     assert done.returncode == 0, done.stdout
