@@ -27,6 +27,12 @@ def seen(kind="double grant", requests=(), faults=(), key="cycle1"):
     return sighting
 
 
+@pytest.mark.parametrize(("occasions", "is_explained"), [(("clock",), True), (("pause",), False), ((), False)])
+def test_a_bug_that_needs_an_occasion_explains_no_anomaly_without_it(occasions, is_explained):
+    traits = AnomalyTraits("lock.exclusion", "double grant", Circumstances(occasions=occasions))
+    assert Bug(promises=("lock.exclusion",), under="clock").explains(traits) == is_explained
+
+
 def test_each_promise_is_one_bug_and_no_fault_is_blamed():
     groups = grouped([seen(kind, faults=("kill", "clock")) for kind in ("early grant", "lost early", "double grant")])
     assert [(group.bug.promises, str(group.bug)) for group in groups] == [
