@@ -49,6 +49,11 @@ def needs_nodes(item: pytest.Item) -> bool:
     return any(item.get_closest_marker(mark) for mark in ("real", "docker", "netns"))
 
 
+def needs_server(item: pytest.Item) -> bool:
+    """Return whether a test's file starts a server on this host. `make test` fetches only etcd, for its one run."""
+    return hasattr(getattr(item, "module", None), "LocalNode")
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Spare each part of the gate the import of the files whose tests it would all deselect."""
     if config.getoption("soak") or not collection_path.match("test_*.py"):
@@ -128,7 +133,9 @@ def _of_tier(config: pytest.Config, items: list[pytest.Item]) -> list[pytest.Ite
     cost_s = _costs_of(items, config.rootpath)
 
     def is_cheap(item: pytest.Item) -> bool:
-        return bool(item.get_closest_marker("smoke")) or (cost_s[item] < costs.CHEAP_S and not needs_nodes(item))
+        if item.get_closest_marker("smoke"):
+            return True
+        return cost_s[item] < costs.CHEAP_S and not (needs_nodes(item) or needs_server(item))
 
     if tier == "cheap":
         return [item for item in items if is_cheap(item)]
