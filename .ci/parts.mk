@@ -5,6 +5,8 @@ LOCAL := $(PARALLEL) $(shell expr $(CORES) + 2)
 CLUSTERS := $(PARALLEL) 3
 SYNC := $(if $(filter output-sync,$(.FEATURES)),--output-sync)
 CHOICE := --tier=rest
+# syrupy takes the snapshot of a case that another tier runs for an unused one. `make wording` deletes those that are.
+TIER := $(PYTEST) --snapshot-warn-unused
 # Some folders have only one kind of test. pytest's code for no tests is 5.
 MAY_BE_EMPTY = $(if $(TESTS),|| [ $$? = 5 ])
 
@@ -17,7 +19,7 @@ fetch: .venv/.kernels
 # `make test` without lint and types.
 quick: .venv/.kernels
 	$(BIN)/python -m tests.fetch etcd
-	$(PYTEST) $(PARALLEL) $(CORES) --tier=cheap
+	$(TIER) $(PARALLEL) $(CORES) --tier=cheap
 
 # The parts run side by side, because the tests on real nodes mostly wait. Each prints its output when it ends.
 # What `make test-all` adds to `make test`.
@@ -33,7 +35,7 @@ costs: fetch
 	$(BIN)/python -m tests.same_host $(BESIDE) $(SYNC) rest-real rest-local CHOICE='--record-costs $(TESTS)'
 
 rest-local: fetch
-	$(PYTEST) $(LOCAL) -m 'not real' $(CHOICE) $(MAY_BE_EMPTY)
+	$(TIER) $(LOCAL) -m 'not real' $(CHOICE) $(MAY_BE_EMPTY)
 
 rest-real: fetch
-	$(PYTEST) $(CLUSTERS) -m real $(CHOICE) $(MAY_BE_EMPTY)
+	$(TIER) $(CLUSTERS) -m real $(CHOICE) $(MAY_BE_EMPTY)
