@@ -8,7 +8,7 @@ from pathlib import Path
 
 FILE = Path("tests/costs.json")
 """Below pytest's root. For each file and test, it has the CPU seconds, and the seconds from start to end."""
-CHEAP_S = 0.05
+CHEAP_S = 0.03
 DEAR_S = 1.0
 WORKERS = 4
 """A test that waits occupies one of this many worker processes."""

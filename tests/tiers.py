@@ -22,7 +22,7 @@ from tests.seeds import GATE_SEEDS
 from tests.series import EVERY_NTH
 
 SHARES = 8
-"""Each commit runs one of so many shares of the dear tests."""
+"""The dear tests are divided into this many shares, of which each commit runs one."""
 CHANGED_S = 500.0
 """What the dear tests of the changes may cost, among the local tests and again among those on real nodes."""
 

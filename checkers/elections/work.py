@@ -68,7 +68,7 @@ from kingslayer.units import SECOND_NS
 UNUSUAL_ROUNDS: Final = 4
 """A late round may be larger than all earlier ones. Up to this many usual rounds, only `batch` can rule that out."""
 EXTRA_ROUNDS_MIN: Final = 2
-"""So many rounds beyond the late one are a proof at any pace. Only six takeovers in a row would explain the three."""
+"""This many rounds beyond the late one are a proof at any pace. Only six takeovers in a row would explain the three."""
 _SPARE_ROUNDS: Final = 2
 """One round beyond what may be explained, and one that the heal cuts off."""
 _NEEDS_BATCH: Final = (

@@ -71,7 +71,7 @@ def project(tmp_path):
 
 def test_each_test_belongs_to_one_part_by_its_cost(project):
     """A test without an entry is cheap. One that waits, or that needs nodes, is not."""
-    project.add("tests/test_local.py", [None, [0.03, 0.03], [0.5, 0.5], [0.01, 3], [9, 9]])
+    project.add("tests/test_local.py", [None, [0.02, 0.02], [0.5, 0.5], [0.01, 3], [9, 9]])
     project.add("tests/test_real.py", [None], head="import pytest\npytestmark = pytest.mark.real\n")
     project.add(
         "tests/test_etcd.py", [[9, 9]], head="import pytest\npytestmark = [pytest.mark.real, pytest.mark.smoke]\n"
